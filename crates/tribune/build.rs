@@ -19,7 +19,9 @@ fn main() {
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
         for folder in children(Path::new("..")).filter(|folder| !folder.ends_with("tools")) {
             // A folder is a crate, or a layer of crates.
-            let sources = children(&folder).chain([folder.clone()]).map(|path| path.join("src"));
+            let sources = children(&folder)
+                .chain([folder.clone()])
+                .map(|path| path.join("src"));
             for sources in sources.filter(|path| path.is_dir()) {
                 println!("cargo::rerun-if-changed={}", sources.display());
             }
@@ -36,17 +38,32 @@ fn main() {
 }
 
 fn children(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+    std::fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
 }
 
 const REVISION: &[&str] = &["rev-parse", "--short=8", "HEAD"];
 /// The date of the commit and not of the build, so that two builds are equal.
-const DATE: &[&str] =
-    &["show", "--no-patch", "--date=format-local:%Y-%m-%dT%H:%M:%SZ", "--format=%cd", "HEAD"];
+const DATE: &[&str] = &[
+    "show",
+    "--no-patch",
+    "--date=format-local:%Y-%m-%dT%H:%M:%SZ",
+    "--format=%cd",
+    "HEAD",
+];
 
 /// What git prints; none if it fails, or is not there.
 fn git(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(arguments).env("TZ", "UTC").output().ok()?;
-    let text = String::from_utf8(output.stdout).ok().filter(|_| output.status.success());
+    let output = Command::new("git")
+        .args(arguments)
+        .env("TZ", "UTC")
+        .output()
+        .ok()?;
+    let text = String::from_utf8(output.stdout)
+        .ok()
+        .filter(|_| output.status.success());
     Some(text?.trim().to_owned())
 }

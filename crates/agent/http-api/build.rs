@@ -15,7 +15,9 @@ const MAIN: &str = "src/app.js";
 const LIBRARIES: &str = "src/lib.js";
 
 fn main() -> Result<()> {
-    let ui = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../../../ui").canonicalize()?;
+    let ui = Path::new(&env::var("CARGO_MANIFEST_DIR")?)
+        .join("../../../ui")
+        .canonicalize()?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let mut files = Vec::new();
     for part in ["index.html", "src", "vendor"] {
@@ -24,7 +26,12 @@ fn main() -> Result<()> {
     }
     files.sort();
     let mut list = "&[".to_owned();
-    for Script { path, code, sources } in scripts(&ui)? {
+    for Script {
+        path,
+        code,
+        sources,
+    } in scripts(&ui)?
+    {
         let served = out.join(path.replace('/', "-"));
         fs::write(&served, code)?;
         write!(list, "({path:?}, include_bytes!({served:?})),")?;
@@ -32,13 +39,19 @@ fn main() -> Result<()> {
     }
     for file in &files {
         let path = file.strip_prefix(&ui)?;
-        let served = match path.to_str().filter(|_| file.extension() == Some("css".as_ref())) {
+        let served = match path
+            .to_str()
+            .filter(|_| file.extension() == Some("css".as_ref()))
+        {
             Some(path) => {
                 let name = &path.replace('/', "-");
                 let text = without_comments(&fs::read_to_string(file)?, "/*");
                 let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
                 let text = Vec::from_iter(lines).join("\n").replace(";\n}", "}");
-                fs::write(out.join(name), text.replace(";\n", ";").replace(" {\n", "{"))?;
+                fs::write(
+                    out.join(name),
+                    text.replace(";\n", ";").replace(" {\n", "{"),
+                )?;
                 out.join(name)
             }
             None => file.clone(),
@@ -50,14 +63,20 @@ fn main() -> Result<()> {
 
 fn collect(path: PathBuf, files: &mut Vec<PathBuf>) -> Result<()> {
     // On some disks, macOS keeps the attributes of `a.css` in `._a.css`.
-    if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"._")) {
+    if path
+        .file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(b"._"))
+    {
         return Ok(());
     }
     if path.is_dir() {
         return fs::read_dir(path)?.try_for_each(|entry| collect(entry?.path(), files));
     }
     // Types and licences are not for browsers.
-    if path.extension().is_some_and(|ending| ending != "ts" && ending != "txt") {
+    if path
+        .extension()
+        .is_some_and(|ending| ending != "ts" && ending != "txt")
+    {
         files.push(path);
     }
     Ok(())
@@ -81,22 +100,39 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
     let shared = format!("modules_{:x}", hasher.finish());
     let code = format!("{}export {{ modules as {shared} }};\n", main.code);
     let sources = main.modules[1..].to_vec();
-    let mut scripts = vec![Script { path: MAIN.to_owned(), code, sources }];
-    for path in main.on_demand.iter().filter(|path| !path.starts_with("zh/")) {
+    let mut scripts = vec![Script {
+        path: MAIN.to_owned(),
+        code,
+        sources,
+    }];
+    for path in main
+        .on_demand
+        .iter()
+        .filter(|path| !path.starts_with("zh/"))
+    {
         let up = "../".repeat(path.matches('/').count());
         let start =
             format!("import {{ {shared} }} from './{up}app.js';\nconst modules = [...{shared}];\n");
         let mut page = Bundle::new(ui, start, main.modules.clone());
         page.add(&ui.join("src").join(path), 0)?;
         let sources = page.modules.split_off(main.modules.len());
-        let is_repeated =
-            scripts.iter().flat_map(|script| &script.sources).any(|file| sources.contains(file));
+        let is_repeated = scripts
+            .iter()
+            .flat_map(|script| &script.sources)
+            .any(|file| sources.contains(file));
         if sources.is_empty() || is_repeated || !page.on_demand.is_empty() {
             let why = "it shares a module with another script, or has an `import()` of its own";
             return Err(format!("{path} cannot be loaded on demand: {why}").into());
         }
-        let code = format!("{}export const {{ {} }} = modules.at(-1);\n", page.code, page.exports);
-        scripts.push(Script { path: format!("src/{path}"), code, sources });
+        let code = format!(
+            "{}export const {{ {} }} = modules.at(-1);\n",
+            page.code, page.exports
+        );
+        scripts.push(Script {
+            path: format!("src/{path}"),
+            code,
+            sources,
+        });
     }
     Ok(scripts)
 }
@@ -115,7 +151,13 @@ struct Bundle {
 impl Bundle {
     fn new(ui: &Path, code: String, modules: Vec<PathBuf>) -> Bundle {
         let src = ui.join("src");
-        Bundle { src, code, modules, exports: String::new(), on_demand: BTreeSet::new() }
+        Bundle {
+            src,
+            code,
+            modules,
+            exports: String::new(),
+            on_demand: BTreeSet::new(),
+        }
     }
 
     /// Returns the place of the module in that array.
@@ -130,17 +172,26 @@ impl Bundle {
         let (mut block, mut exports) = (String::new(), Vec::new());
         let text = without_comments(&fs::read_to_string(file)?, "/**");
         let text = self.relocate_imports(file, &text)?;
-        let mut lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+        let mut lines = text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.starts_with("//"));
         while let Some(line) = lines.next() {
             if let Some(start) = line.strip_prefix("import ") {
                 let mut import = start.to_owned();
                 while !import.ends_with(';') {
                     import += lines.next().ok_or_else(|| refuse(line))?;
                 }
-                let parts = import.strip_suffix("';").and_then(|it| it.split_once("} from '"));
+                let parts = import
+                    .strip_suffix("';")
+                    .and_then(|it| it.split_once("} from '"));
                 let (names, from) = parts.ok_or_else(|| refuse(line))?;
                 let place = self.add(&file.with_file_name(from).canonicalize()?, depth + 1)?;
-                writeln!(block, "const {}}} = modules[{place}];", names.replace(" as ", ": "))?;
+                writeln!(
+                    block,
+                    "const {}}} = modules[{place}];",
+                    names.replace(" as ", ": ")
+                )?;
             } else if let Some(declared) = line.strip_prefix("export ") {
                 let kinds = ["const ", "function ", "async function ", "class "];
                 let rest = kinds.iter().find_map(|kind| declared.strip_prefix(kind));
@@ -151,7 +202,11 @@ impl Bundle {
             }
         }
         self.exports = exports.join(", ");
-        writeln!(self.code, "{{\n{block}modules.push({{ {} }});\n}}", self.exports)?;
+        writeln!(
+            self.code,
+            "{{\n{block}modules.push({{ {} }});\n}}",
+            self.exports
+        )?;
         self.modules.push(file.to_owned());
         Ok(self.modules.len() - 1)
     }
@@ -176,5 +231,7 @@ impl Bundle {
 fn without_comments(text: &str, start: &str) -> String {
     let mut parts = text.split(start);
     let first = parts.next().into_iter();
-    first.chain(parts.map(|part| part.split_once("*/").map_or(part, |(_, code)| code))).collect()
+    first
+        .chain(parts.map(|part| part.split_once("*/").map_or(part, |(_, code)| code)))
+        .collect()
 }

@@ -29,7 +29,11 @@ impl Acl<'_> {
     /// Creates a token. The servers generate its accessor and secret if those are empty.
     #[inline]
     pub fn create_token(&self, token: &Token) -> Write<Token> {
-        Write::new(self.0, Call::new("PUT", "/v1/acl/token", "").with_json(token), json)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/acl/token", "").with_json(token),
+            json,
+        )
     }
 
     /// One token. An unknown accessor is an error.
@@ -52,7 +56,11 @@ impl Acl<'_> {
     /// Replaces the token with the same accessor. It loses the policies and roles that you omit.
     #[inline]
     pub fn update_token(&self, token: &Token) -> Write<Token> {
-        Write::new(self.0, Call::new("PUT", TOKEN, &token.accessor_id).with_json(token), json)
+        Write::new(
+            self.0,
+            Call::new("PUT", TOKEN, &token.accessor_id).with_json(token),
+            json,
+        )
     }
 
     /// Revokes a token.
@@ -63,7 +71,11 @@ impl Acl<'_> {
     /// Creates a policy and returns it with its id. The name must be unused.
     #[inline]
     pub fn create_policy(&self, policy: &Policy) -> Write<Policy> {
-        Write::new(self.0, Call::new("PUT", "/v1/acl/policy", "").with_json(policy), json)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/acl/policy", "").with_json(policy),
+            json,
+        )
     }
 
     /// The policy with this id, or none.
@@ -75,7 +87,11 @@ impl Acl<'_> {
     /// The policy with this name, or none.
     #[inline]
     pub fn policy_by_name(&self, name: &str) -> Read<Option<Policy>> {
-        Read::new(self.0, Call::new("GET", "/v1/acl/policy/name/", name), optional)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/acl/policy/name/", name),
+            optional,
+        )
     }
 
     /// All policies, without their rules. Read one with [`Acl::policy`] before you update it.
@@ -87,7 +103,11 @@ impl Acl<'_> {
     /// Replaces the policy with the same id.
     #[inline]
     pub fn update_policy(&self, policy: &Policy) -> Write<Policy> {
-        Write::new(self.0, Call::new("PUT", POLICY, &policy.id).with_json(policy), json)
+        Write::new(
+            self.0,
+            Call::new("PUT", POLICY, &policy.id).with_json(policy),
+            json,
+        )
     }
 
     /// Deletes a policy. The tokens that link to it lose its permissions.
@@ -99,8 +119,10 @@ impl Acl<'_> {
 /// In these lists, an empty field can be `null`, which only the API's own decoder accepts.
 fn list<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
     let path = reply.path.clone();
-    from_value(json(reply)?, Unknown::Ignore)
-        .map_err(|error| Error::Decode { path, cause: error.to_string().into() })
+    from_value(json(reply)?, Unknown::Ignore).map_err(|error| Error::Decode {
+        path,
+        cause: error.to_string().into(),
+    })
 }
 
 const TOKEN: &str = "/v1/acl/token/";

@@ -71,7 +71,11 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn why(&self, service: &str) -> Read<Why> {
-        Read::new(self.0, Call::new("GET", "/v1/agent/why/service/", service), json)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/agent/why/service/", service),
+            json,
+        )
     }
 
     /// One service, or none.
@@ -119,7 +123,8 @@ impl Agent<'_> {
     /// ```
     #[inline]
     pub fn replace_service(&self, service: &ServiceDefinition) -> Write<()> {
-        self.register_service(service).option("replace-existing-checks", true)
+        self.register_service(service)
+            .option("replace-existing-checks", true)
     }
 
     /// ```no_run
@@ -128,7 +133,11 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn deregister_service(&self, id: &str) -> Write<()> {
-        Write::new(self.0, Call::new("PUT", "/v1/agent/service/deregister/", id), nothing)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/agent/service/deregister/", id),
+            nothing,
+        )
     }
 
     /// ```no_run
@@ -149,7 +158,11 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn deregister_check(&self, id: &str) -> Write<()> {
-        Write::new(self.0, Call::new("PUT", "/v1/agent/check/deregister/", id), nothing)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/agent/check/deregister/", id),
+            nothing,
+        )
     }
 
     /// Reports the state of a TTL check, such as [`STATUS_PASSING`], and starts its time again. A
@@ -164,7 +177,10 @@ impl Agent<'_> {
     /// ```
     #[inline]
     pub fn update_check(&self, check_id: &str, status: &str, output: &str) -> Write<()> {
-        let update = CheckUpdate { status: status.to_owned(), output: output.to_owned() };
+        let update = CheckUpdate {
+            status: status.to_owned(),
+            output: output.to_owned(),
+        };
         let call = Call::new("PUT", "/v1/agent/check/update/", check_id).with_json(&update);
         Write::new(self.0, call, nothing)
     }
@@ -200,7 +216,11 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn join(&self, address: &str) -> Write<()> {
-        Write::new(self.0, Call::new("PUT", "/v1/agent/join/", address), nothing)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/agent/join/", address),
+            nothing,
+        )
     }
 
     /// Makes the agent leave the cluster and end.

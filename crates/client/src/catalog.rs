@@ -21,7 +21,11 @@ impl Catalog<'_> {
     /// # Ok(()) }
     /// ```
     pub fn datacenters(&self) -> Read<Vec<String>> {
-        Read::new(self.0, Call::new("GET", "/v1/catalog/datacenters", ""), list)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/catalog/datacenters", ""),
+            list,
+        )
     }
 
     /// ```no_run
@@ -65,7 +69,11 @@ impl Catalog<'_> {
     /// # Ok(()) }
     /// ```
     pub fn node(&self, name: &str) -> Read<NodeServiceList> {
-        Read::new(self.0, Call::new("GET", "/v1/catalog/node-services/", name), json)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/catalog/node-services/", name),
+            json,
+        )
     }
 
     /// Writes to the catalog itself, for nodes without an agent. A node's agent would undo this:

@@ -236,7 +236,11 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn txn(&self, ops: &[tribune_api::txn::TxnOp]) -> Write<txn::TxnOutcome> {
-        Write::new(&self.0, Call::new("PUT", "/v1/txn", "").with_json(&ops), txn::outcome)
+        Write::new(
+            &self.0,
+            Call::new("PUT", "/v1/txn", "").with_json(&ops),
+            txn::outcome,
+        )
     }
 
     /// A lock on a key by Consul's convention; see [`Lock`].

@@ -93,7 +93,10 @@ impl Config {
     /// # Ok(()) }
     /// ```
     pub fn new(address: impl Into<String>) -> Self {
-        Config { address: address.into(), ..Config::default() }
+        Config {
+            address: address.into(),
+            ..Config::default()
+        }
     }
 
     /// The settings of the environment.
@@ -130,8 +133,13 @@ impl Config {
         if let Some(path) = read("CONSUL_HTTP_TOKEN_FILE") {
             config.token = Some(token_file(&path)?);
         }
-        config.basic_auth = read("CONSUL_HTTP_AUTH")
-            .map(|auth| Token::new(if auth.contains(':') { auth } else { format!("{auth}:") }));
+        config.basic_auth = read("CONSUL_HTTP_AUTH").map(|auth| {
+            Token::new(if auth.contains(':') {
+                auth
+            } else {
+                format!("{auth}:")
+            })
+        });
         config.namespace = read("CONSUL_NAMESPACE");
         config.partition = read("CONSUL_PARTITION");
         let switch = |name: &str| {
@@ -244,7 +252,11 @@ pub(crate) enum Endpoint {
 
 impl Endpoint {
     pub(crate) fn parse(address: &str, tls: bool) -> Result<Self, Error> {
-        let address = if address.is_empty() { ADDRESS_DEFAULT } else { address };
+        let address = if address.is_empty() {
+            ADDRESS_DEFAULT
+        } else {
+            address
+        };
         if let Some(path) = address.strip_prefix("unix://") {
             return Ok(Endpoint::Unix(PathBuf::from(path)));
         }
@@ -263,10 +275,16 @@ impl Endpoint {
         }
         if let Some(meant) = with_brackets(authority) {
             let advice = format!("write an IPv6 address with a port as {meant}");
-            return Err(Error::Invalid(format!("{}: {advice}", bad_address(address))));
+            return Err(Error::Invalid(format!(
+                "{}: {advice}",
+                bad_address(address)
+            )));
         }
         let (host, port) = split_authority(authority);
-        let port = port.map(str::parse).transpose().map_err(|_| bad_address(address))?;
+        let port = port
+            .map(str::parse)
+            .transpose()
+            .map_err(|_| bad_address(address))?;
         let host = match (host, authority) {
             (_, "") => return Err(bad_address(address)),
             // A port alone means this machine.
@@ -274,8 +292,17 @@ impl Endpoint {
             (host, _) => host,
         };
         let path = path.trim_matches('/');
-        let prefix = if path.is_empty() { String::new() } else { format!("/{path}") };
-        Ok(Endpoint::Tcp { host: host.to_string(), port, prefix, tls })
+        let prefix = if path.is_empty() {
+            String::new()
+        } else {
+            format!("/{path}")
+        };
+        Ok(Endpoint::Tcp {
+            host: host.to_string(),
+            port,
+            prefix,
+            tls,
+        })
     }
 
     pub(crate) fn is_tls(&self) -> bool {
@@ -285,7 +312,9 @@ impl Endpoint {
     /// The port to connect to.
     pub(crate) fn port(&self) -> u16 {
         match self {
-            Endpoint::Tcp { port: Some(port), .. } => *port,
+            Endpoint::Tcp {
+                port: Some(port), ..
+            } => *port,
             Endpoint::Tcp { tls: true, .. } => 443,
             Endpoint::Tcp { .. } | Endpoint::Unix(_) => 80,
         }
@@ -295,7 +324,11 @@ impl Endpoint {
     pub(crate) fn authority(&self) -> String {
         match self {
             Endpoint::Tcp { host, port, .. } => {
-                let host = if host.contains(':') { &format!("[{host}]") } else { host };
+                let host = if host.contains(':') {
+                    &format!("[{host}]")
+                } else {
+                    host
+                };
                 port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"))
             }
             // HTTP requires a host header, which cannot hold a path.
@@ -350,7 +383,10 @@ pub(crate) struct TokenFile {
 
 impl TokenFile {
     pub fn new(path: &str) -> TokenFile {
-        TokenFile { path: path.to_owned(), last: Mutex::default() }
+        TokenFile {
+            path: path.to_owned(),
+            last: Mutex::default(),
+        }
     }
 
     pub fn token(&self) -> Option<Token> {
@@ -358,7 +394,9 @@ impl TokenFile {
         let is_file = std::fs::metadata(&self.path).is_ok_and(|found| found.is_file());
         let read = is_file.then(|| token_file(&self.path).ok()).flatten();
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        *last = read.filter(|token| !token.secret().is_empty()).or(last.take());
+        *last = read
+            .filter(|token| !token.secret().is_empty())
+            .or(last.take());
         last.clone()
     }
 }
@@ -369,7 +407,9 @@ mod tests {
 
     #[test]
     fn an_ipv6_address_before_a_port_needs_brackets() {
-        let error = Endpoint::parse("https://fd00::1:8501", false).unwrap_err().to_string();
+        let error = Endpoint::parse("https://fd00::1:8501", false)
+            .unwrap_err()
+            .to_string();
         assert!(error.ends_with("with a port as [fd00::1]:8501"), "{error}");
         assert!(Endpoint::parse("[fd00::1]:8501", false).is_ok());
     }
@@ -378,14 +418,22 @@ mod tests {
     fn a_password_in_the_address_is_refused_and_not_repeated() {
         for address in ["http://me:secret@localhost:8500", "me:secret/1@localhost"] {
             let error = Endpoint::parse(address, false).unwrap_err().to_string();
-            assert!(error.contains("CONSUL_HTTP_AUTH") && !error.contains("secret"), "{error}");
+            assert!(
+                error.contains("CONSUL_HTTP_AUTH") && !error.contains("secret"),
+                "{error}"
+            );
         }
         assert!(Endpoint::parse("http://localhost:8500/team@east", false).is_ok());
     }
 
     fn tcp(host: &str, port: impl Into<Option<u16>>, prefix: &str) -> Endpoint {
         let (host, port, prefix) = (host.into(), port.into(), prefix.into());
-        Endpoint::Tcp { host, port, prefix, tls: false }
+        Endpoint::Tcp {
+            host,
+            port,
+            prefix,
+            tls: false,
+        }
     }
 
     #[test]
@@ -402,7 +450,10 @@ mod tests {
         check("[::1]:9", tcp("::1", 9, ""));
         check("::1", tcp("::1", None, ""));
         check("http://[::1]/v", tcp("::1", None, "/v"));
-        check("unix:///run/agent.sock", Endpoint::Unix("/run/agent.sock".into()));
+        check(
+            "unix:///run/agent.sock",
+            Endpoint::Unix("/run/agent.sock".into()),
+        );
     }
 
     #[test]
@@ -423,7 +474,11 @@ mod tests {
         ] {
             let endpoint = Endpoint::parse(text, tls).unwrap();
             assert_eq!(endpoint.port(), port, "{text}");
-            assert_eq!(endpoint.authority().ends_with("8500"), port == 8500, "{text}");
+            assert_eq!(
+                endpoint.authority().ends_with("8500"),
+                port == 8500,
+                "{text}"
+            );
         }
     }
 
@@ -446,7 +501,10 @@ mod tests {
         let config = config.unwrap();
         assert!(config.tls && config.tls_skip_verify);
         let files = config.tls_files;
-        assert_eq!((files.ca_file, files.cert_file), (Some("ca.pem".into()), None));
+        assert_eq!(
+            (files.ca_file, files.cert_file),
+            (Some("ca.pem".into()), None)
+        );
         assert_eq!(files.server_name.as_deref(), Some("agent"));
     }
 

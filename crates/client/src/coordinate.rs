@@ -30,7 +30,11 @@ impl Coordinates<'_> {
     /// # Ok(()) }
     /// ```
     pub fn datacenters(&self) -> Read<Vec<DatacenterMap>> {
-        Read::new(self.0, Call::new("GET", "/v1/coordinate/datacenters", ""), list)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/coordinate/datacenters", ""),
+            list,
+        )
     }
 }
 
@@ -60,14 +64,26 @@ mod tests {
 
     #[test]
     fn the_estimate_is_the_distance_plus_both_heights() {
-        let at =
-            |x: f64, y: f64| Coordinate { vec: vec![x, y], height: 0.001, ..Coordinate::default() };
+        let at = |x: f64, y: f64| Coordinate {
+            vec: vec![x, y],
+            height: 0.001,
+            ..Coordinate::default()
+        };
         let near = |a: Option<f64>, b: f64| a.is_some_and(|a| (a - b).abs() < 1e-9);
         assert!(near(round_trip_s(&at(0.0, 0.0), &at(0.003, 0.004)), 0.007));
-        let adjusted = |by: f64| Coordinate { adjustment: by, ..at(0.0, 0.0) };
-        assert!(near(round_trip_s(&adjusted(-0.001), &at(0.003, 0.004)), 0.006));
+        let adjusted = |by: f64| Coordinate {
+            adjustment: by,
+            ..at(0.0, 0.0)
+        };
+        assert!(near(
+            round_trip_s(&adjusted(-0.001), &at(0.003, 0.004)),
+            0.006
+        ));
         // An adjustment that would make it negative does not count.
-        assert!(near(round_trip_s(&adjusted(-1.0), &at(0.003, 0.004)), 0.007));
+        assert!(near(
+            round_trip_s(&adjusted(-1.0), &at(0.003, 0.004)),
+            0.007
+        ));
         assert_eq!(round_trip_s(&at(1e308, 0.0), &at(0.0, 0.0)), None);
         assert_eq!(round_trip_s(&Coordinate::default(), &at(0.0, 0.0)), None);
     }

@@ -32,7 +32,11 @@ impl Download {
             let (connection, response) = transport.open(call).await?;
             let (head, body) = response.into_parts();
             if head.status == 200 {
-                return Ok(Download { body, path: call.path.clone(), _connection: connection });
+                return Ok(Download {
+                    body,
+                    path: call.path.clone(),
+                    _connection: connection,
+                });
             }
             let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
             let body = body.map(|body| body.to_bytes()).unwrap_or_default();

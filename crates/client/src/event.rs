@@ -19,7 +19,11 @@ impl Events<'_> {
     /// # Ok(()) }
     /// ```
     pub fn fire(&self, name: &str, payload: impl Into<Bytes>) -> Write<UserEvent> {
-        Write::new(self.0, Call::new("PUT", "/v1/event/fire/", name).with_body(payload), json)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/event/fire/", name).with_body(payload),
+            json,
+        )
     }
 
     /// The last events this agent saw, oldest first; `name` may be empty for all.

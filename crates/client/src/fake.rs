@@ -37,7 +37,11 @@ pub(crate) struct FakeResponse {
 /// An answer with an index.
 pub(crate) fn respond(status: u16, index: u64, body: impl Into<Bytes>) -> FakeResponse {
     let headers = vec![("X-Consul-Index", index.to_string())];
-    FakeResponse { status, headers, body: body.into() }
+    FakeResponse {
+        status,
+        headers,
+        body: body.into(),
+    }
 }
 
 type Answering = Pin<Box<dyn Future<Output = FakeResponse> + Send>>;
@@ -67,7 +71,11 @@ impl Fake {
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(accepting.boxed());
-        Fake { address, seen, _tasks: tasks }
+        Fake {
+            address,
+            seen,
+            _tasks: tasks,
+        }
     }
 
     pub(crate) async fn on_socket<F, A>(path: &std::path::Path, handler: F) -> Fake
@@ -83,7 +91,11 @@ impl Fake {
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(accepting.boxed());
-        Fake { address: format!("unix://{}", path.display()), seen, _tasks: tasks }
+        Fake {
+            address: format!("unix://{}", path.display()),
+            seen,
+            _tasks: tasks,
+        }
     }
 
     /// Gives these answers in turn, then waits forever, as a blocking query does.
@@ -106,7 +118,12 @@ impl Fake {
     }
 
     pub(crate) fn lines(&self) -> Vec<String> {
-        self.seen.lock().unwrap().iter().map(|request| request.line.clone()).collect()
+        self.seen
+            .lock()
+            .unwrap()
+            .iter()
+            .map(|request| request.line.clone())
+            .collect()
     }
 }
 
@@ -130,7 +147,10 @@ async fn serve(stream: Box<dyn Stream>, handler: Handler) {
         async move {
             let (head, body) = request.into_parts();
             let target = head.uri.path_and_query().unwrap().as_str().to_string();
-            let token = head.headers.get("X-Consul-Token").map(|value| value.to_str().unwrap());
+            let token = head
+                .headers
+                .get("X-Consul-Token")
+                .map(|value| value.to_str().unwrap());
             let request = FakeRequest {
                 line: format!("{} {target}", head.method),
                 token: token.unwrap_or_default().to_string(),
@@ -145,5 +165,7 @@ async fn serve(stream: Box<dyn Stream>, handler: Handler) {
         }
     });
     // A client that goes away in the middle is part of the tests.
-    let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+    let _ = http1::Builder::new()
+        .serve_connection(TokioIo::new(stream), service)
+        .await;
 }

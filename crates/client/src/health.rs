@@ -42,7 +42,11 @@ impl Health<'_> {
     /// # Ok(()) }
     /// ```
     pub fn checks(&self, service: &str) -> Read<Vec<HealthCheck>> {
-        Read::new(self.0, Call::new("GET", "/v1/health/checks/", service), list)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/health/checks/", service),
+            list,
+        )
     }
 
     /// The checks of a node and of its services.

@@ -72,9 +72,17 @@ pub async fn send_with(
     body: &Value,
 ) -> Result<Value, Error> {
     let call = with_all(Call::new(method, route, name), params);
-    let call = if body.is_null() { call } else { call.with_json(body) };
+    let call = if body.is_null() {
+        call
+    } else {
+        call.with_json(body)
+    };
     Write::new(&client.0, call, |reply| {
-        if reply.body.is_empty() { reply.success().map(|_| Value::Null) } else { json(reply) }
+        if reply.body.is_empty() {
+            reply.success().map(|_| Value::Null)
+        } else {
+            json(reply)
+        }
     })
     .await
 }
@@ -95,7 +103,10 @@ pub async fn restore(
     params: &[(&'static str, &str)],
     archive: impl AsyncRead + Unpin + Send + 'static,
 ) -> Result<RestoreReport, Error> {
-    client.snapshot().upload(with_all(Call::new("PUT", route, ""), params), archive).await
+    client
+        .snapshot()
+        .upload(with_all(Call::new("PUT", route, ""), params), archive)
+        .await
 }
 
 /// An answer.
@@ -120,9 +131,16 @@ pub async fn fetch(client: &Client, target: String) -> Result<Fetched, Error> {
     (call.path, call.wait) = (target, Some(WAIT_DEFAULT));
     let reply = client.0.send(&call).await?;
     let (index, is_filtered) = (reply.meta.index, reply.meta.filtered_by_acl);
-    Ok(Fetched { status: reply.status, index, is_filtered, body: reply.body })
+    Ok(Fetched {
+        status: reply.status,
+        index,
+        is_filtered,
+        body: reply.body,
+    })
 }
 
 fn with_all(call: Call, params: &[(&'static str, &str)]) -> Call {
-    params.iter().fold(call, |call, (name, value)| call.with(name, value))
+    params
+        .iter()
+        .fold(call, |call, (name, value)| call.with(name, value))
 }

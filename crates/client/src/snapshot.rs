@@ -55,7 +55,8 @@ impl Snapshots<'_> {
         &self,
         archive: impl AsyncRead + Unpin + Send + 'static,
     ) -> Result<RestoreReport, Error> {
-        self.upload(Call::new("PUT", "/v1/snapshot", ""), archive).await
+        self.upload(Call::new("PUT", "/v1/snapshot", ""), archive)
+            .await
     }
 
     /// Makes the keys with a prefix match an archive's keys. Tribune's own route.
@@ -74,7 +75,11 @@ impl Snapshots<'_> {
         prefix: &str,
         archive: impl AsyncRead + Unpin + Send + 'static,
     ) -> Result<RestoreReport, Error> {
-        self.upload(Call::new("PUT", "/v1/snapshot/keys", "").with("prefix", prefix), archive).await
+        self.upload(
+            Call::new("PUT", "/v1/snapshot/keys", "").with("prefix", prefix),
+            archive,
+        )
+        .await
     }
 
     /// Replaces only the tokens, policies, roles and auth methods. Tribune's own route.
@@ -91,7 +96,8 @@ impl Snapshots<'_> {
         &self,
         archive: impl AsyncRead + Unpin + Send + 'static,
     ) -> Result<RestoreReport, Error> {
-        self.upload(Call::new("PUT", "/v1/snapshot/acl", ""), archive).await
+        self.upload(Call::new("PUT", "/v1/snapshot/acl", ""), archive)
+            .await
     }
 
     /// How scheduled backups go; none without them. Tribune's own route.
@@ -102,7 +108,11 @@ impl Snapshots<'_> {
     /// # Ok(()) }
     /// ```
     pub fn schedule(&self) -> Read<Option<BackupStatus>> {
-        Read::new(self.0, Call::new("GET", "/v1/operator/backup", ""), optional)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/operator/backup", ""),
+            optional,
+        )
     }
 
     pub(crate) async fn upload(
@@ -115,7 +125,10 @@ impl Snapshots<'_> {
             let count = archive.read_buf(&mut part).await?;
             io::Result::Ok((count > 0).then(|| (Frame::data(part.freeze()), archive)))
         });
-        let call = Call { time_max: Some(RESTORE_TIME_MAX), ..call.with_bare("report") };
+        let call = Call {
+            time_max: Some(RESTORE_TIME_MAX),
+            ..call.with_bare("report")
+        };
         let body = StreamBody::new(parts).boxed_unsync();
         restore_report(&self.0.upload(&call, body).await?.success()?)
     }
@@ -123,5 +136,9 @@ impl Snapshots<'_> {
 
 /// This function is separate from the generic `upload`, so that all callers share one decoder.
 fn restore_report(reply: &Reply) -> Result<RestoreReport, Error> {
-    if reply.body.is_empty() { Ok(RestoreReport::default()) } else { reply.json() }
+    if reply.body.is_empty() {
+        Ok(RestoreReport::default())
+    } else {
+        reply.json()
+    }
 }

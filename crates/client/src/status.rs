@@ -48,7 +48,11 @@ impl Operator<'_> {
     /// # Ok(()) }
     /// ```
     pub fn raft_configuration(&self) -> Read<RaftConfiguration> {
-        Read::new(self.0, Call::new("GET", "/v1/operator/raft/configuration", ""), json)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/operator/raft/configuration", ""),
+            json,
+        )
     }
 
     /// Removes the server with this node id from the cluster.
@@ -59,7 +63,11 @@ impl Operator<'_> {
     /// # Ok(()) }
     /// ```
     pub fn remove_peer(&self, id: &str) -> Write<()> {
-        Write::new(self.0, Call::new("DELETE", PEER, "").with("id", id), nothing)
+        Write::new(
+            self.0,
+            Call::new("DELETE", PEER, "").with("id", id),
+            nothing,
+        )
     }
 
     /// The same for the server with this address.
@@ -70,7 +78,11 @@ impl Operator<'_> {
     /// # Ok(()) }
     /// ```
     pub fn remove_peer_at(&self, address: &str) -> Write<()> {
-        Write::new(self.0, Call::new("DELETE", PEER, "").with("address", address), nothing)
+        Write::new(
+            self.0,
+            Call::new("DELETE", PEER, "").with("address", address),
+            nothing,
+        )
     }
 
     /// Lets another server lead: that with this node id, or any.
@@ -82,7 +94,11 @@ impl Operator<'_> {
     /// ```
     pub fn transfer_leader(&self, id: Option<&str>) -> Write<TransferLeader> {
         let call = Call::new("POST", "/v1/operator/raft/transfer-leader", "");
-        let call = if let Some(id) = id { call.with("id", id) } else { call };
+        let call = if let Some(id) = id {
+            call.with("id", id)
+        } else {
+            call
+        };
         Write::new(self.0, call, json)
     }
 
@@ -167,7 +183,11 @@ impl Operator<'_> {
     /// # Ok(()) }
     /// ```
     pub fn autopilot_state(&self) -> Read<AutopilotState> {
-        Read::new(self.0, Call::new("GET", "/v1/operator/autopilot/state", ""), json)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/operator/autopilot/state", ""),
+            json,
+        )
     }
 }
 

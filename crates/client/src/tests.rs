@@ -34,24 +34,54 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 
 #[tokio::test]
 async fn an_absent_key_is_none() {
-    let fake = Fake::script(vec![respond(200, 7, pair("\"MQ==\"", 7)), respond(404, 8, "")]).await;
+    let fake = Fake::script(vec![
+        respond(200, 7, pair("\"MQ==\"", 7)),
+        respond(404, 8, ""),
+    ])
+    .await;
     let client = fake.client();
-    let answer = client.kv().get("a b/c").stale().datacenter("dc2").answer().await.unwrap();
+    let answer = client
+        .kv()
+        .get("a b/c")
+        .stale()
+        .datacenter("dc2")
+        .answer()
+        .await
+        .unwrap();
     let found = answer.value.unwrap();
-    assert_eq!((found.value.0.as_ref(), found.modify_index), (b"1".as_slice(), 7));
+    assert_eq!(
+        (found.value.0.as_ref(), found.modify_index),
+        (b"1".as_slice(), 7)
+    );
     assert_eq!(answer.meta.index, 7);
     assert!(client.kv().get("none").await.unwrap().is_none());
-    assert_eq!(fake.lines(), ["GET /v1/kv/a%20b/c?stale&dc=dc2", "GET /v1/kv/none"]);
+    assert_eq!(
+        fake.lines(),
+        ["GET /v1/kv/a%20b/c?stale&dc=dc2", "GET /v1/kv/none"]
+    );
 }
 
 #[tokio::test]
 async fn conditional_writes_send_their_conditions() {
     let yes = || respond(200, 0, "true");
-    let fake =
-        Fake::script(vec![yes(), respond(200, 0, "false"), yes(), yes(), yes(), yes()]).await;
+    let fake = Fake::script(vec![
+        yes(),
+        respond(200, 0, "false"),
+        yes(),
+        yes(),
+        yes(),
+        yes(),
+    ])
+    .await;
     let client = fake.client();
     client.kv().put("a", "1").await.unwrap();
-    assert!(!client.kv().cas("a", crate::kv::Value::from("2").flags(3), 0).await.unwrap());
+    assert!(
+        !client
+            .kv()
+            .cas("a", crate::kv::Value::from("2").flags(3), 0)
+            .await
+            .unwrap()
+    );
     assert!(client.kv().acquire("a", "3", "s").await.unwrap());
     assert!(client.kv().release("a", "", "s").await.unwrap());
     assert!(client.kv().delete_cas("a", 9).await.unwrap());
@@ -72,18 +102,32 @@ async fn conditional_writes_send_their_conditions() {
 #[tokio::test]
 async fn a_path_that_asks_for_a_consistent_read_does_not_become_stale() {
     let fake = Fake::script(vec![respond(200, 0, "[]"), respond(200, 0, "[]")]).await;
-    let client = Client::new(Config { stale: true, ..Config::new(&fake.address) }).unwrap();
+    let client = Client::new(Config {
+        stale: true,
+        ..Config::new(&fake.address)
+    })
+    .unwrap();
     client.get("/v1/kv/a?at=1&consistent").await.unwrap();
     client.get("/v1/kv/a?at=1").await.unwrap();
-    assert_eq!(fake.lines(), ["GET /v1/kv/a?at=1&consistent", "GET /v1/kv/a?at=1&stale"]);
+    assert_eq!(
+        fake.lines(),
+        ["GET /v1/kv/a?at=1&consistent", "GET /v1/kv/a?at=1&stale"]
+    );
 }
 
 /// As `consul watch -datacenter` needs it.
 #[tokio::test]
 async fn options_are_appended_to_a_path_with_a_query() {
     let fake = Fake::script(vec![respond(200, 0, "[]")]).await;
-    let config = Config { datacenter: Some("dc2".into()), ..Config::new(&fake.address) };
-    Client::new(config).unwrap().get("/v1/catalog/nodes?stale").await.unwrap();
+    let config = Config {
+        datacenter: Some("dc2".into()),
+        ..Config::new(&fake.address)
+    };
+    Client::new(config)
+        .unwrap()
+        .get("/v1/catalog/nodes?stale")
+        .await
+        .unwrap();
     assert_eq!(fake.lines(), ["GET /v1/catalog/nodes?stale&dc=dc2"]);
 }
 
@@ -91,7 +135,10 @@ async fn options_are_appended_to_a_path_with_a_query() {
 async fn a_refusal_carries_status_and_text() {
     let fake = Fake::script(vec![respond(500, 0, "No path to datacenter\n")]).await;
     let error = fake.client().kv().get("a").await.unwrap_err();
-    assert_eq!(error.to_string(), "Unexpected response code: 500 (No path to datacenter)");
+    assert_eq!(
+        error.to_string(),
+        "Unexpected response code: 500 (No path to datacenter)"
+    );
 }
 
 #[tokio::test]
@@ -101,7 +148,10 @@ async fn an_agent_that_is_not_there_is_named() {
     let expected = "Put \"http://127.0.0.1:1/v1/agent/reload\": \
                     dial tcp 127.0.0.1:1: connect: connection refused";
     assert_eq!(error.to_string(), expected);
-    assert_eq!((error.kind(), error.is_transient()), (ErrorKind::NoConnection, true));
+    assert_eq!(
+        (error.kind(), error.is_transient()),
+        (ErrorKind::NoConnection, true)
+    );
     assert!(error.source().unwrap().is::<std::io::Error>());
 }
 
@@ -110,13 +160,33 @@ async fn an_agent_that_hangs_is_given_up_in_the_time_that_the_program_sets() {
     let fake = Fake::script(Vec::new()).await;
     let short = Duration::from_millis(20);
     let client = fake.client();
-    let quick = client.clone().with_timeouts(Timeouts { answer: short, ..Timeouts::default() });
+    let quick = client.clone().with_timeouts(Timeouts {
+        answer: short,
+        ..Timeouts::default()
+    });
     for late in [
-        soon(quick.kv().put("a", "1").into_future()).await.unwrap_err(),
-        soon(client.kv().put("a", "1").timeout(short).into_future()).await.unwrap_err(),
-        soon(client.kv().get("a").after(1).wait(short).timeout(short).answer()).await.unwrap_err(),
+        soon(quick.kv().put("a", "1").into_future())
+            .await
+            .unwrap_err(),
+        soon(client.kv().put("a", "1").timeout(short).into_future())
+            .await
+            .unwrap_err(),
+        soon(
+            client
+                .kv()
+                .get("a")
+                .after(1)
+                .wait(short)
+                .timeout(short)
+                .answer(),
+        )
+        .await
+        .unwrap_err(),
     ] {
-        assert_eq!((late.kind(), late.is_transient()), (ErrorKind::Timeout, true));
+        assert_eq!(
+            (late.kind(), late.is_transient()),
+            (ErrorKind::Timeout, true)
+        );
         assert!(late.source().is_some() && late.to_string().ends_with("no answer in time"));
     }
 }
@@ -125,21 +195,44 @@ async fn an_agent_that_hangs_is_given_up_in_the_time_that_the_program_sets() {
 async fn an_agent_without_the_expected_tls_is_no_matter_of_time() {
     let fake = Fake::script(Vec::new()).await;
     let config = Config::new(format!("https://{}", fake.address));
-    let client = Client::new(Config { tls_skip_verify: true, ..config }).unwrap();
-    let error = soon(client.status().leader().into_future()).await.unwrap_err();
-    assert_eq!((error.kind(), error.is_transient()), (ErrorKind::Tls, false), "{error}");
+    let client = Client::new(Config {
+        tls_skip_verify: true,
+        ..config
+    })
+    .unwrap();
+    let error = soon(client.status().leader().into_future())
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (error.kind(), error.is_transient()),
+        (ErrorKind::Tls, false),
+        "{error}"
+    );
     assert!(error.source().is_some());
 }
 
 #[tokio::test]
 async fn the_token_is_sent_and_a_call_may_have_its_own() {
     let fake = Fake::script(vec![respond(200, 0, "[]"), respond(200, 0, "[]")]).await;
-    let config = Config { token: Some(Token::new("one")), ..Config::new(&fake.address) };
+    let config = Config {
+        token: Some(Token::new("one")),
+        ..Config::new(&fake.address)
+    };
     let client = Client::new(config).unwrap();
     client.session().list().await.unwrap();
-    client.session().list().token(Token::new("two")).await.unwrap();
-    let tokens: Vec<_> =
-        fake.seen.lock().unwrap().iter().map(|request| request.token.clone()).collect();
+    client
+        .session()
+        .list()
+        .token(Token::new("two"))
+        .await
+        .unwrap();
+    let tokens: Vec<_> = fake
+        .seen
+        .lock()
+        .unwrap()
+        .iter()
+        .map(|request| request.token.clone())
+        .collect();
     assert_eq!(tokens, ["one", "two"]);
 }
 
@@ -148,7 +241,9 @@ async fn a_unix_socket_serves_as_well() {
     let path = std::env::temp_dir().join(format!("tribune-client-{}.sock", std::process::id()));
     let _ = std::fs::remove_file(&path);
     let fake = Fake::on_socket(&path, |_| async { respond(200, 0, "\"127.0.0.1:8300\"") }).await;
-    let leader = soon(fake.client().status().leader().into_future()).await.unwrap();
+    let leader = soon(fake.client().status().leader().into_future())
+        .await
+        .unwrap();
     std::fs::remove_file(&path).unwrap();
     assert_eq!(leader, "127.0.0.1:8300");
 }
@@ -160,7 +255,9 @@ async fn a_redirect_is_an_error_and_the_token_goes_nowhere_else() {
     let location = format!("http://{}/v1/catalog/datacenters", elsewhere.address);
     redirect.headers.push(("Location", location));
     let proxy = Fake::script(vec![redirect]).await;
-    let error = soon(proxy.client().catalog().datacenters().into_future()).await.unwrap_err();
+    let error = soon(proxy.client().catalog().datacenters().into_future())
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("307"), "{error}");
     assert!(elsewhere.lines().is_empty());
 }
@@ -170,10 +267,19 @@ async fn a_redirect_is_an_error_and_the_token_goes_nowhere_else() {
 async fn keys_that_do_not_fit_into_a_path_use_a_transaction() {
     let rest = r#""Flags":0,"Value":"MQ==","CreateIndex":5,"ModifyIndex":5"#;
     let pair = format!(r#"{{"KV":{{"LockIndex":0,"Key":"a//b",{rest}}}}}"#);
-    let applied =
-        |results: &str| respond(200, 0, format!(r#"{{"Results":[{results}],"Errors":null}}"#));
+    let applied = |results: &str| {
+        respond(
+            200,
+            0,
+            format!(r#"{{"Results":[{results}],"Errors":null}}"#),
+        )
+    };
     let refused = |what: &str| {
-        respond(409, 0, format!(r#"{{"Results":null,"Errors":[{{"What":"{what}"}}]}}"#))
+        respond(
+            409,
+            0,
+            format!(r#"{{"Results":null,"Errors":[{{"What":"{what}"}}]}}"#),
+        )
     };
     let fake = Fake::script(vec![
         applied(&pair),
@@ -187,11 +293,17 @@ async fn keys_that_do_not_fit_into_a_path_use_a_transaction() {
     let client = fake.client();
     let kv = client.kv();
     kv.put("a//b", "1").await.unwrap();
-    assert_eq!(kv.get("a//b").await.unwrap().unwrap().value.0.as_ref(), b"1");
+    assert_eq!(
+        kv.get("a//b").await.unwrap().unwrap().value.0.as_ref(),
+        b"1"
+    );
     assert_eq!(kv.get("a/../b").await.unwrap(), None);
     assert!(!kv.cas("a//b", "1", 4).await.unwrap());
     let error = kv.acquire("a//b", "1", "nope").await.unwrap_err();
-    assert_eq!(error.to_string(), "Unexpected response code: 409 (invalid session)");
+    assert_eq!(
+        error.to_string(),
+        "Unexpected response code: 409 (invalid session)"
+    );
     kv.delete_tree("a//").await.unwrap();
     assert_eq!(fake.lines(), ["PUT /v1/txn"; 6]);
     let sent: Vec<serde_json::Value> = (fake.seen.lock().unwrap().iter())
@@ -215,7 +327,13 @@ async fn names_that_would_change_the_path_are_refused() {
     let fake = Fake::script(Vec::new()).await;
     let client = fake.client();
     let refused = |error: Error| assert!(matches!(error, Error::Invalid(_)), "{error}");
-    refused(client.agent().deregister_service("../../kv/a").await.unwrap_err());
+    refused(
+        client
+            .agent()
+            .deregister_service("../../kv/a")
+            .await
+            .unwrap_err(),
+    );
     refused(client.session().destroy("a//b").await.unwrap_err());
     refused(client.kv().get("a//b").after(5).await.unwrap_err());
     refused(client.lock("a//b").acquire().await.err().unwrap());
@@ -226,14 +344,25 @@ async fn names_that_would_change_the_path_are_refused() {
 async fn null_lists_are_empty() {
     let fake = Fake::script(vec![respond(200, 0, "null"), respond(200, 0, "null")]).await;
     assert!(fake.client().catalog().nodes().await.unwrap().is_empty());
-    assert!(fake.client().health().passing("web").await.unwrap().is_empty());
+    assert!(
+        fake.client()
+            .health()
+            .passing("web")
+            .await
+            .unwrap()
+            .is_empty()
+    );
     assert_eq!(fake.lines()[1], "GET /v1/health/service/web?passing");
 }
 
 #[tokio::test]
 async fn a_ttl_update_sends_the_status() {
     let fake = Fake::script(vec![respond(200, 0, "")]).await;
-    fake.client().agent().update_check("service:web", "critical", "down").await.unwrap();
+    fake.client()
+        .agent()
+        .update_check("service:web", "critical", "down")
+        .await
+        .unwrap();
     assert_eq!(fake.lines(), ["PUT /v1/agent/check/update/service%3Aweb"]);
     let body = fake.seen.lock().unwrap()[0].body.clone();
     assert_eq!(body.as_ref(), br#"{"Status":"critical","Output":"down"}"#);
@@ -243,7 +372,11 @@ async fn a_ttl_update_sends_the_status() {
 async fn a_refused_transaction_names_the_operation() {
     let body = r#"{"Results":null,"Errors":[{"OpIndex":1,"What":"key \"x\" doesn't exist"}]}"#;
     let fake = Fake::script(vec![respond(409, 0, body)]).await;
-    let outcome = fake.client().txn(&[txn::get("a"), txn::get("x")]).await.unwrap();
+    let outcome = fake
+        .client()
+        .txn(&[txn::get("a"), txn::get("x")])
+        .await
+        .unwrap();
     match outcome {
         TxnOutcome::Refused(errors) => assert_eq!(errors[0].op_index, 1),
         other => panic!("{other:?}"),
@@ -261,7 +394,15 @@ fn operations_have_the_verb_and_the_condition_of_their_name() {
         txn::check_session("k", "s"),
     ];
     let line = |op: TxnOp| {
-        let KvOp { verb, key, value, flags, index, session, .. } = op.kv.unwrap();
+        let KvOp {
+            verb,
+            key,
+            value,
+            flags,
+            index,
+            session,
+            ..
+        } = op.kv.unwrap();
         format!("{verb} {key} {:?} {flags} {index} {session}", value.0)
     };
     let expected = [
@@ -311,7 +452,10 @@ async fn a_watch_returns_each_change_once_and_resets_a_falling_index() {
     let expected = [Some(Bytes::from("1")), Some(Bytes::from("2")), None];
     assert_eq!(values, expected);
     let lines = fake.lines();
-    let request: Vec<_> = lines.iter().map(|line| line.split('?').nth(1).unwrap_or("")).collect();
+    let request: Vec<_> = lines
+        .iter()
+        .map(|line| line.split('?').nth(1).unwrap_or(""))
+        .collect();
     assert_eq!(request[..5], ["", "index=5", "index=7", "index=9", ""]);
 }
 
@@ -337,7 +481,10 @@ async fn a_watch_returns_an_error_and_continues() {
     assert!(soon(watch.next()).await.unwrap().value.is_some());
     assert_eq!(soon(watch.next()).await.unwrap_err().status(), Some(500));
     let change = soon(watch.next()).await.unwrap();
-    assert_eq!(change.meta.index, 6, "what was seen before the error is not given again");
+    assert_eq!(
+        change.meta.index, 6,
+        "what was seen before the error is not given again"
+    );
 }
 
 #[tokio::test]
@@ -367,7 +514,10 @@ async fn a_session_request_has_only_the_fields_that_were_set() {
         node_checks: Some(Vec::new()),
         ..SessionCreate::default()
     };
-    assert_eq!(fake.client().session().create(&session).await.unwrap(), "s1");
+    assert_eq!(
+        fake.client().session().create(&session).await.unwrap(),
+        "s1"
+    );
     let body: serde_json::Value =
         serde_json::from_slice(&fake.seen.lock().unwrap()[0].body).unwrap();
     assert_eq!((&body["TTL"], &body["Name"]), (&"15s".into(), &"n".into()));
@@ -395,8 +545,15 @@ struct LockKey {
 
 impl LockServer {
     fn new() -> Arc<Self> {
-        let key = Mutex::new(LockKey { flags: LOCK_FLAGS, ..LockKey::default() });
-        Arc::new(LockServer { key, changed: watch::channel(1).0, hangs: watch::channel(false).0 })
+        let key = Mutex::new(LockKey {
+            flags: LOCK_FLAGS,
+            ..LockKey::default()
+        });
+        Arc::new(LockServer {
+            key,
+            changed: watch::channel(1).0,
+            hangs: watch::channel(false).0,
+        })
     }
 
     async fn fake(self: &Arc<Self>) -> Fake {
@@ -404,9 +561,19 @@ impl LockServer {
         Fake::new(move |request| {
             let server = server.clone();
             async move {
-                server.hangs.subscribe().wait_for(|hangs| !hangs).await.unwrap();
+                server
+                    .hangs
+                    .subscribe()
+                    .wait_for(|hangs| !hangs)
+                    .await
+                    .unwrap();
                 let answer = server.answer(request).await;
-                server.hangs.subscribe().wait_for(|hangs| !hangs).await.unwrap();
+                server
+                    .hangs
+                    .subscribe()
+                    .wait_for(|hangs| !hangs)
+                    .await
+                    .unwrap();
                 answer
             }
         })
@@ -427,7 +594,9 @@ impl LockServer {
         let ended = key.sessions.remove(id);
         if key.holder.as_deref() == Some(id) {
             key.holder = None;
-            let delay = ended.and_then(|session| session.lock_delay).unwrap_or_default();
+            let delay = ended
+                .and_then(|session| session.lock_delay)
+                .unwrap_or_default();
             key.free_at = Some(Instant::now() + delay.0.to_std());
         }
         drop(key);
@@ -436,27 +605,40 @@ impl LockServer {
 
     async fn wait_for(&self, is_true: impl Fn(&LockKey) -> bool) {
         let mut changes = self.changed.subscribe();
-        soon(changes.wait_for(|_| is_true(&self.key.lock().unwrap()))).await.unwrap();
+        soon(changes.wait_for(|_| is_true(&self.key.lock().unwrap())))
+            .await
+            .unwrap();
     }
 
     async fn answer(&self, request: FakeRequest) -> FakeResponse {
         let option = |name: &str| {
             let query = request.line.split('?').nth(1).unwrap_or("").to_string();
-            let found = query.split('&').find_map(|part| part.strip_prefix(&format!("{name}=")));
+            let found = query
+                .split('&')
+                .find_map(|part| part.strip_prefix(&format!("{name}=")));
             found.map(str::to_string)
         };
         if request.line == "PUT /v1/session/create" {
             let mut key = self.key.lock().unwrap();
             key.sessions_begun += 1;
             let id = format!("s{}", key.sessions_begun);
-            key.sessions.insert(id.clone(), serde_json::from_slice(&request.body).unwrap());
+            key.sessions
+                .insert(id.clone(), serde_json::from_slice(&request.body).unwrap());
             drop(key);
             self.change();
             return respond(200, 0, format!("{{\"ID\":\"{id}\"}}"));
         }
         if let Some(id) = request.line.strip_prefix("PUT /v1/session/renew/") {
-            let delay = self.key.lock().unwrap().sessions.get(id).map(|session| session.lock_delay);
-            let Some(delay) = delay else { return respond(404, 0, "") };
+            let delay = self
+                .key
+                .lock()
+                .unwrap()
+                .sessions
+                .get(id)
+                .map(|session| session.lock_delay);
+            let Some(delay) = delay else {
+                return respond(404, 0, "");
+            };
             let delay = delay.map_or(GoDuration::from_secs(15), |delay| delay.0).0;
             return respond(200, 0, format!(r#"[{{"ID":"{id}","LockDelay":{delay}}}]"#));
         }
@@ -507,15 +689,23 @@ impl LockServer {
 async fn a_lock_is_held_by_one_and_passes_on_when_released() {
     let server = LockServer::new();
     let fake = server.fake().await;
-    let first = soon(fake.client().lock("l").value("one").acquire()).await.unwrap();
+    let first = soon(fake.client().lock("l").value("one").acquire())
+        .await
+        .unwrap();
     let waiting = fake.client().lock("l");
     let second = tokio::spawn(async move { waiting.acquire().await });
-    let early = fake.client().lock("l").try_acquire(Duration::from_millis(50));
+    let early = fake
+        .client()
+        .lock("l")
+        .try_acquire(Duration::from_millis(50));
     assert!(soon(early).await.unwrap().is_none());
     assert!(!second.is_finished() && !first.is_lost());
     soon(first.release()).await.unwrap();
     let second = soon(second).await.unwrap().unwrap();
-    assert_eq!(server.key.lock().unwrap().holder.as_deref(), Some(second.session_id()));
+    assert_eq!(
+        server.key.lock().unwrap().holder.as_deref(),
+        Some(second.session_id())
+    );
 }
 
 #[tokio::test]
@@ -540,7 +730,11 @@ async fn a_release_succeeds_if_the_key_becomes_free_although_its_writes_report_e
         async move {
             let is_slow = request.line.contains("release=") || request.line.contains("/destroy/");
             let answer = server.answer(request).await;
-            if is_slow { respond(500, 0, "No cluster leader") } else { answer }
+            if is_slow {
+                respond(500, 0, "No cluster leader")
+            } else {
+                answer
+            }
         }
     })
     .await;
@@ -576,7 +770,10 @@ async fn a_lost_lock_is_reported() {
     server.set_holder(Some("other".to_string()));
     soon(guard.lost()).await;
     assert!(guard.is_lost());
-    assert!(matches!(soon(guard.release()).await, Err(Error::SessionLost(_))));
+    assert!(matches!(
+        soon(guard.release()).await,
+        Err(Error::SessionLost(_))
+    ));
 }
 
 /// `tribune lock` needs a second to stop its program. After a deletion of the key, the next holder
@@ -591,7 +788,11 @@ async fn the_session_of_a_lost_lock_lasts_two_more_seconds() {
     server.set_holder(None);
     soon(held.lost()).await;
     server.wait_for(|key| key.sessions.is_empty()).await;
-    assert!(lost_at.elapsed() >= Duration::from_secs(2), "{:?}", lost_at.elapsed());
+    assert!(
+        lost_at.elapsed() >= Duration::from_secs(2),
+        "{:?}",
+        lost_at.elapsed()
+    );
 }
 
 /// A read would wait in vain: nothing changes at the end of a lock-delay.
@@ -600,7 +801,9 @@ async fn a_free_lock_is_taken_as_soon_as_its_delay_is_over() {
     let server = LockServer::new();
     let fake = server.fake().await;
     let delay = Duration::from_secs(1);
-    let held = soon(fake.client().lock("l").lock_delay(delay).acquire()).await.unwrap();
+    let held = soon(fake.client().lock("l").lock_delay(delay).acquire())
+        .await
+        .unwrap();
     let waiting = fake.client().lock("l").acquire();
     let next = tokio::spawn(waiting);
     server.wait_for(|key| key.sessions.len() == 2).await;
@@ -608,7 +811,11 @@ async fn a_free_lock_is_taken_as_soon_as_its_delay_is_over() {
     let free_at = server.key.lock().unwrap().free_at.unwrap();
     let next = soon(next).await.unwrap().unwrap();
     assert!(free_at <= Instant::now(), "not before");
-    assert!(free_at.elapsed() < Duration::from_secs(4), "{:?} too late", free_at.elapsed());
+    assert!(
+        free_at.elapsed() < Duration::from_secs(4),
+        "{:?} too late",
+        free_at.elapsed()
+    );
     soon(held.lost()).await;
     assert!(!next.is_lost());
 }
@@ -627,7 +834,9 @@ async fn an_abandoned_wait_for_a_lock_leaves_no_session() {
     let early = timeout(Duration::from_millis(50), fake.client().lock("l").acquire()).await;
     assert!(early.is_err());
     server.hangs.send_replace(false);
-    server.wait_for(|key| key.sessions_begun == 3 && key.sessions.len() == 1).await;
+    server
+        .wait_for(|key| key.sessions_begun == 3 && key.sessions.len() == 1)
+        .await;
     assert!(!held.is_lost());
 }
 
@@ -650,7 +859,11 @@ async fn check_lock_after_outage(is_dropped: bool) {
     let cut = Instant::now();
     server.hangs.send_replace(true);
     soon(held.lost()).await;
-    assert!(held.is_lost() && cut.elapsed() < Duration::from_secs(5), "{:?}", cut.elapsed());
+    assert!(
+        held.is_lost() && cut.elapsed() < Duration::from_secs(5),
+        "{:?}",
+        cut.elapsed()
+    );
     // A program that has stopped drops the lock. Then the next one need not wait.
     let held = Some(held).filter(|_| !is_dropped);
     server.hangs.send_replace(false);
@@ -687,7 +900,11 @@ async fn a_session_that_is_lost_during_the_wait_is_replaced() {
 #[tokio::test]
 async fn a_key_in_other_use_is_not_locked() {
     let server = LockServer::new();
-    *server.key.lock().unwrap() = LockKey { exists: true, flags: 42, ..LockKey::default() };
+    *server.key.lock().unwrap() = LockKey {
+        exists: true,
+        flags: 42,
+        ..LockKey::default()
+    };
     let fake = server.fake().await;
     let refused = soon(fake.client().lock("l").acquire()).await;
     assert!(matches!(refused, Err(Error::LockConflict(key)) if key == "l"));

@@ -86,7 +86,14 @@ pub fn delete(key: impl Into<String>) -> TxnOp {
 /// # Ok(()) }
 /// ```
 pub fn check_index(key: impl Into<String>, modify_index: u64) -> TxnOp {
-    op("check-index", key, KvOp { index: modify_index, ..KvOp::default() })
+    op(
+        "check-index",
+        key,
+        KvOp {
+            index: modify_index,
+            ..KvOp::default()
+        },
+    )
 }
 
 /// Refuses the transaction unless this session holds the key.
@@ -98,15 +105,38 @@ pub fn check_index(key: impl Into<String>, modify_index: u64) -> TxnOp {
 /// # Ok(()) }
 /// ```
 pub fn check_session(key: impl Into<String>, session: impl Into<String>) -> TxnOp {
-    op("check-session", key, KvOp { session: session.into(), ..KvOp::default() })
+    op(
+        "check-session",
+        key,
+        KvOp {
+            session: session.into(),
+            ..KvOp::default()
+        },
+    )
 }
 
 fn with_value(verb: &str, key: impl Into<String>, value: impl Into<Value>, index: u64) -> TxnOp {
     let Value { bytes, flags } = value.into();
-    op(verb, key, KvOp { value: Base64(bytes), flags, index, ..KvOp::default() })
+    op(
+        verb,
+        key,
+        KvOp {
+            value: Base64(bytes),
+            flags,
+            index,
+            ..KvOp::default()
+        },
+    )
 }
 
 fn op(verb: &str, key: impl Into<String>, rest: KvOp) -> TxnOp {
-    let kv = KvOp { verb: verb.to_owned(), key: key.into(), ..rest };
-    TxnOp { kv: Some(kv), ..TxnOp::default() }
+    let kv = KvOp {
+        verb: verb.to_owned(),
+        key: key.into(),
+        ..rest
+    };
+    TxnOp {
+        kv: Some(kv),
+        ..TxnOp::default()
+    }
 }

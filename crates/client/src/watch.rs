@@ -44,7 +44,13 @@ pub struct Watch<T> {
 
 impl<T> Watch<T> {
     pub(crate) fn new(read: Read<T>) -> Self {
-        Watch { read, index: 0, seen: None, failures: 0, not_before: None }
+        Watch {
+            read,
+            index: 0,
+            seen: None,
+            failures: 0,
+            not_before: None,
+        }
     }
 
     /// The present answer at the first call, then each change.
@@ -104,9 +110,17 @@ impl<T> Watch<T> {
     }
 
     async fn ask(&self) -> Result<Reply, Error> {
-        let Read { transport, call, decode } = &self.read;
+        let Read {
+            transport,
+            call,
+            decode,
+        } = &self.read;
         let read = Read::new(transport, call.clone(), *decode);
-        let read = if self.index > 0 { read.after(self.index) } else { read };
+        let read = if self.index > 0 {
+            read.after(self.index)
+        } else {
+            read
+        };
         transport.send(&read.call).await
     }
 
@@ -129,13 +143,20 @@ impl<T> Watch<T> {
 /// Source: Consul 2.1 documentation, "Blocking queries": reset an index that goes backwards, and
 /// never block with one below 1.
 pub fn next_index(requested: u64, returned: u64) -> u64 {
-    if returned < requested { 0 } else { returned.max(1) }
+    if returned < requested {
+        0
+    } else {
+        returned.max(1)
+    }
 }
 
 /// A pause that doubles with each failure, spread over its upper half so that the clients of one
 /// agent do not come back together.
 pub(crate) fn pause(failures: u32, limits: &Timeouts) -> Duration {
-    let full = limits.pause_min.saturating_mul(1 << failures.min(16)).min(limits.pause_max);
+    let full = limits
+        .pause_min
+        .saturating_mul(1 << failures.min(16))
+        .min(limits.pause_max);
     let half = full / 2;
     let steps = half.as_millis().max(1);
     half + Duration::from_millis(u64::try_from(u128::from(random()) % steps).unwrap_or(0))
@@ -160,7 +181,10 @@ mod tests {
 
     #[test]
     fn pauses_grow_to_a_limit() {
-        let limits = Timeouts { pause_max: Duration::from_secs(2), ..Timeouts::default() };
+        let limits = Timeouts {
+            pause_max: Duration::from_secs(2),
+            ..Timeouts::default()
+        };
         for failures in 0..40 {
             let full = Duration::from_millis(100 << failures.min(16)).min(limits.pause_max);
             let pause = pause(failures, &limits);

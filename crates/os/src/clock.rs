@@ -9,7 +9,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The time since 1970.
 #[inline]
 pub fn unix_time() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
 }
 
 /// The time since the machine was started, including the time that it slept. It never goes back.
@@ -20,15 +22,25 @@ pub fn since_boot() -> Duration {
 
 /// Through the C library: rustix would call the vDSO, which Valgrind unmaps.
 #[inline]
-#[expect(unsafe_code, reason = "the standard library reads no other clock than its own two")]
+#[expect(
+    unsafe_code,
+    reason = "the standard library reads no other clock than its own two"
+)]
 pub(crate) fn read(clock: libc::clockid_t) -> Duration {
     let mut time = MaybeUninit::<libc::timespec>::uninit();
     // SAFETY: the call fills `time` if it succeeds.
     let time = unsafe {
-        assert!(libc::clock_gettime(clock, time.as_mut_ptr()) == 0, "the system lacks a clock");
+        assert!(
+            libc::clock_gettime(clock, time.as_mut_ptr()) == 0,
+            "the system lacks a clock"
+        );
         time.assume_init()
     };
-    #[expect(clippy::cast_sign_loss, clippy::cast_possible_truncation, reason = "it counts from 0")]
+    #[expect(
+        clippy::cast_sign_loss,
+        clippy::cast_possible_truncation,
+        reason = "it counts from 0"
+    )]
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 

@@ -29,7 +29,11 @@ impl NoticeSocket {
         use std::os::linux::net::SocketAddrExt as _;
         let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
         let socket = UnixDatagram::bind_addr(&address)?;
-        Ok(Self { socket, address: format!("@{name}"), file: None })
+        Ok(Self {
+            socket,
+            address: format!("@{name}"),
+            file: None,
+        })
     }
 
     /// Listens at a file in the temporary directory.
@@ -40,7 +44,11 @@ impl NoticeSocket {
     pub fn bind(name: &str) -> io::Result<Self> {
         let file = std::env::temp_dir().join(name);
         let socket = UnixDatagram::bind(&file)?;
-        Ok(Self { socket, address: file.display().to_string(), file: Some(file) })
+        Ok(Self {
+            socket,
+            address: file.display().to_string(),
+            file: Some(file),
+        })
     }
 }
 
@@ -71,8 +79,10 @@ pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     // The name is in brackets and may contain blanks.
     let (_, after_name) = stat.rsplit_once(')').ok_or(io::ErrorKind::InvalidData)?;
     let times = after_name.split_whitespace().skip(11).take(2);
-    let ticks: u64 =
-        times.map(str::parse::<u64>).sum::<Result<_, _>>().map_err(io::Error::other)?;
+    let ticks: u64 = times
+        .map(str::parse::<u64>)
+        .sum::<Result<_, _>>()
+        .map_err(io::Error::other)?;
     Ok(Duration::from_millis(ticks * TICK_MS))
 }
 
@@ -86,7 +96,10 @@ pub fn wake_ups(pid: u32) -> io::Result<u64> {
         let status = read_lossy(thread.path().join("status")).ok()?;
         status_figure(&status, "voluntary_ctxt_switches").ok()
     };
-    Ok(fs::read_dir(format!("/proc/{pid}/task"))?.flatten().filter_map(of_thread).sum())
+    Ok(fs::read_dir(format!("/proc/{pid}/task"))?
+        .flatten()
+        .filter_map(of_thread)
+        .sum())
 }
 
 /// The size of all packets that the loopback interface has sent.
@@ -104,7 +117,10 @@ pub fn loopback_sent_bytes() -> io::Result<u64> {
 ///
 /// # Errors
 /// The caller is not root, or the file system is of another kind.
-#[expect(unsafe_code, reason = "an ioctl that only tests need; its argument is one number")]
+#[expect(
+    unsafe_code,
+    reason = "an ioctl that only tests need; its argument is one number"
+)]
 pub fn shut_down_file_system(directory: &File) -> io::Result<()> {
     use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
     const SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
@@ -121,15 +137,26 @@ pub fn shut_down_file_system(directory: &File) -> io::Result<()> {
 pub fn allocate(file: &File, part: std::ops::Range<u64>) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
     require_linux()?;
-    Ok(fallocate(file, FallocateFlags::empty(), part.start, part.end - part.start)?)
+    Ok(fallocate(
+        file,
+        FallocateFlags::empty(),
+        part.start,
+        part.end - part.start,
+    )?)
 }
 
 fn require_linux() -> io::Result<()> {
-    if cfg!(linux_forms) { Ok(()) } else { Err(io::ErrorKind::Unsupported.into()) }
+    if cfg!(linux_forms) {
+        Ok(())
+    } else {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 fn status_figure(status: &str, figure: &str) -> io::Result<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix(figure)?.strip_prefix(':'));
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix(figure)?.strip_prefix(':'));
     let number = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
     number.ok_or_else(|| io::Error::other(format!("no {figure}")))
 }

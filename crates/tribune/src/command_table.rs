@@ -13,10 +13,20 @@ use super::{package, version};
 
 /// Each top-level command is in exactly one group.
 pub const GROUPS: &[Group] = &[
-    Group { title: "Start here", names: &["demo", "agent", "status"] },
+    Group {
+        title: "Start here",
+        names: &["demo", "agent", "status"],
+    },
     Group {
         title: "Register and find services",
-        names: &["services", "catalog", "why", "maint", "lb", "sync-kubernetes"],
+        names: &[
+            "services",
+            "catalog",
+            "why",
+            "maint",
+            "lb",
+            "sync-kubernetes",
+        ],
     },
     Group {
         title: "Store configuration and coordinate programs",
@@ -49,7 +59,10 @@ pub const GROUPS: &[Group] = &[
         title: "Configure and debug an agent",
         names: &["validate", "reload", "info", "monitor", "debug"],
     },
-    Group { title: "About this program", names: &["version", "completion", "manual"] },
+    Group {
+        title: "About this program",
+        names: &["version", "completion", "manual"],
+    },
 ];
 
 /// In alphabetical order, which is that of all other lists of commands.

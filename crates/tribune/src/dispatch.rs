@@ -29,21 +29,35 @@ pub fn main() -> ExitCode {
     version::BUILD.install();
     let mut arguments = std::env::args_os();
     let called = arguments.next().unwrap_or_default();
-    let name = Path::new(&called).file_name().and_then(|name| name.to_str());
+    let name = Path::new(&called)
+        .file_name()
+        .and_then(|name| name.to_str());
     let is_container = name == Some(container::ENTRY_POINT);
     let mut console = Console::of_process(name.filter(|_| !is_container).unwrap_or("tribune"));
     let arguments: Vec<OsString> = arguments.collect();
-    let words: Vec<String> =
-        arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    let words: Vec<String> = arguments
+        .iter()
+        .map(|word| word.to_string_lossy().into_owned())
+        .collect();
     if let Some(word) = unreadable_argument(&arguments) {
         console.error(&format!("argument {word:?} is not valid UTF-8"));
         return ExitCode::FAILURE;
     }
     console.arguments = arguments;
-    let words = if is_container { container::words(&console, &words) } else { Ok(words) };
-    let code = words.map(|words| run(&mut console, &words)).map_err(|why| why.to_string());
-    let lost =
-        |error| Err(format!("Error writing the output: {}", tribune_client::io_text(&error)));
+    let words = if is_container {
+        container::words(&console, &words)
+    } else {
+        Ok(words)
+    };
+    let code = words
+        .map(|words| run(&mut console, &words))
+        .map_err(|why| why.to_string());
+    let lost = |error| {
+        Err(format!(
+            "Error writing the output: {}",
+            tribune_client::io_text(&error)
+        ))
+    };
     match console.write_error.take().map_or(code, lost) {
         Ok(code) => ExitCode::from(code),
         Err(why) => {
@@ -58,14 +72,16 @@ pub fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
     // Keys and values are bytes. `Console::bytes_of` looks the original bytes up by the lossy text,
     // so two different arguments with the same lossy text are refused.
     let takes_bytes = match arguments {
-        [group, name, ..] if group == "kv" => {
-            ["delete", "get", "import", "put"].iter().any(|known| name == known)
-        }
+        [group, name, ..] if group == "kv" => ["delete", "get", "import", "put"]
+            .iter()
+            .any(|known| name == known),
         _ => false,
     };
     let is_ambiguous = |word: &OsString| {
         let text = word.to_string_lossy();
-        arguments.iter().any(|other| other != word && other.to_string_lossy() == text)
+        arguments
+            .iter()
+            .any(|other| other != word && other.to_string_lossy() == text)
     };
     let mut not_utf8 = arguments.iter().filter(|word| word.to_str().is_none());
     not_utf8.find(|word| !takes_bytes || is_ambiguous(word))
@@ -82,7 +98,10 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
             }
             // Nomad starts the image of a sidecar with Envoy's arguments.
             "-c" => {
-                return run(console, &[&["connect", "proxy"].map(str::to_owned), words].concat());
+                return run(
+                    console,
+                    &[&["connect", "proxy"].map(str::to_owned), words].concat(),
+                );
             }
             "-h" | "-help" | "--help" => {
                 warn_of_ignored(console, &words[1..]);
@@ -151,7 +170,12 @@ fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Opti
 /// The words without `help`, if they ask for help as `help kv get` and `kv help get` do.
 fn help_words(words: &[String]) -> Option<Vec<String>> {
     let before = match find(words) {
-        Some((Command { run: Run::Parent, .. }, rest)) => words.len() - rest.len(),
+        Some((
+            Command {
+                run: Run::Parent, ..
+            },
+            rest,
+        )) => words.len() - rest.len(),
         Some(_) => return None,
         None => 0,
     };
@@ -162,10 +186,16 @@ fn help_words(words: &[String]) -> Option<Vec<String>> {
 
 /// The command with the longest name that `words` begin with, and the words after it.
 pub fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
-    let longest = COMMANDS.iter().map(|command| command.words().count()).max().unwrap_or(0);
+    let longest = COMMANDS
+        .iter()
+        .map(|command| command.words().count())
+        .max()
+        .unwrap_or(0);
     (1..=longest.min(words.len())).rev().find_map(|count| {
         let (name, rest) = words.split_at(count);
-        let command = COMMANDS.iter().find(|command| command.words().eq(name.iter()))?;
+        let command = COMMANDS
+            .iter()
+            .find(|command| command.words().eq(name.iter()))?;
         Some((command, rest))
     })
 }
@@ -176,7 +206,12 @@ fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Res
     let runs_program = command.word_rule == WordRule::Program;
     let of_program = runs_program.then(|| flags::parse(&command.all_flags(), rest).ok());
     let own_words = rest.len() - of_program.flatten().map_or(0, |parsed| parsed.words.len());
-    if rest.iter().take(own_words).take_while(|word| *word != "--").any(wants_help) {
+    if rest
+        .iter()
+        .take(own_words)
+        .take_while(|word| *word != "--")
+        .any(wants_help)
+    {
         console.print(&help::command(console.program(), command, COMMANDS));
         return Ok(());
     }
@@ -211,7 +246,10 @@ fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
         console.error_lines(text);
     }
     // Scripts that call it `consul` get Consul's output.
-    if let Some(reason) = console.last_client.as_ref().and_then(|client| client.last_denial())
+    if let Some(reason) = console
+        .last_client
+        .as_ref()
+        .and_then(|client| client.last_denial())
         && !console.is_consul()
     {
         console.error(&format!("The token {reason}"));
@@ -227,7 +265,9 @@ fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
 
 /// The end of an error about an unknown flag.
 fn nearest_flag(command: &Command, text: &str) -> String {
-    let Some(name) = text.strip_prefix(tribune_api::flags::UNKNOWN) else { return String::new() };
+    let Some(name) = text.strip_prefix(tribune_api::flags::UNKNOWN) else {
+        return String::new();
+    };
     match suggestion::flag(command, name) {
         Some(flag) => format!("; did you mean -{flag}?"),
         None => String::new(),

@@ -19,7 +19,9 @@ const NO_EXEC: &str = "Tribune has no \"exec\", which would let whoever writes a
 pub(crate) fn find(words: &[String]) -> Option<&'static str> {
     MISSING.iter().copied().find(|name| {
         let count = name.split(' ').count();
-        words.get(..count).is_some_and(|words| name.split(' ').eq(words))
+        words
+            .get(..count)
+            .is_some_and(|words| name.split(' ').eq(words))
     })
 }
 

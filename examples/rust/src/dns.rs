@@ -33,7 +33,10 @@ pub async fn instances(server: SocketAddr, service: &str) -> io::Result<Vec<Sock
             Err(_) => continue,
         }
     }
-    Err(io::Error::new(io::ErrorKind::TimedOut, format!("{server} does not answer")))
+    Err(io::Error::new(
+        io::ErrorKind::TimedOut,
+        format!("{server} does not answer"),
+    ))
 }
 
 fn question(id: u16, name: &Name) -> Message {
@@ -56,17 +59,23 @@ async fn answer(socket: &UdpSocket, id: u16) -> io::Result<Message> {
 
 fn found(message: &Message) -> Vec<SocketAddr> {
     let address_of = |target: &Name| {
-        let mut records = message.additionals.iter().filter(|record| &record.name == target);
+        let mut records = message
+            .additionals
+            .iter()
+            .filter(|record| &record.name == target);
         records.find_map(|record| match &record.data {
             RData::A(address) => Some(IpAddr::from(address.0)),
             RData::AAAA(address) => Some(IpAddr::from(address.0)),
             _ => None,
         })
     };
-    let instances = message.answers.iter().filter_map(|record| match &record.data {
-        RData::SRV(srv) => Some(SocketAddr::new(address_of(&srv.target)?, srv.port)),
-        _ => None,
-    });
+    let instances = message
+        .answers
+        .iter()
+        .filter_map(|record| match &record.data {
+            RData::SRV(srv) => Some(SocketAddr::new(address_of(&srv.target)?, srv.port)),
+            _ => None,
+        });
     instances.collect()
 }
 
@@ -90,7 +99,10 @@ mod tests {
         let address = RData::A(A::new(10, 0, 0, 1));
         message.add_additional(Record::from_rdata(name("a.node.consul."), 0, address));
         let bytes = message.to_vec().unwrap();
-        assert_eq!(found(&Message::from_vec(&bytes).unwrap()), ["10.0.0.1:80".parse().unwrap()]);
+        assert_eq!(
+            found(&Message::from_vec(&bytes).unwrap()),
+            ["10.0.0.1:80".parse().unwrap()]
+        );
     }
 
     #[tokio::test]

@@ -41,8 +41,9 @@ pub async fn call(address: &str) -> io::Result<String> {
     stream.write_all(request.as_bytes()).await?;
     let mut text = String::new();
     stream.read_to_string(&mut text).await?;
-    let (_, body) =
-        text.split_once("\r\n\r\n").ok_or_else(|| io::Error::other("not an HTTP answer"))?;
+    let (_, body) = text
+        .split_once("\r\n\r\n")
+        .ok_or_else(|| io::Error::other("not an HTTP answer"))?;
     Ok(body.trim_end().to_string())
 }
 

@@ -30,8 +30,12 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
     let mut config = handle.config();
     loop {
         let mut entries = Vec::new();
-        for (number, sent) in
-            config.borrow_and_update().bootstrap_entries.expose().iter().enumerate()
+        for (number, sent) in config
+            .borrow_and_update()
+            .bootstrap_entries
+            .expose()
+            .iter()
+            .enumerate()
         {
             match Entry::decode(sent) {
                 Ok(entry) => entries.push(entry),
@@ -83,7 +87,10 @@ pub fn automatic(config: &RuntimeConfig) -> AutomaticEntries {
         }
     }
     let are_copies = config.node.primary_datacenter != config.node.datacenter;
-    AutomaticEntries { bootstrap, are_copies }
+    AutomaticEntries {
+        bootstrap,
+        are_copies,
+    }
 }
 
 /// What the agent would log about the entries. None of it stops its start.
@@ -100,7 +107,11 @@ pub fn warnings(config: &RuntimeConfig) -> Vec<String> {
                 Ok(()) => warnings::for_writer(&entry),
             },
         };
-        all.extend(found.iter().map(|why| format!("config_entries.bootstrap[{number}]: {why}")));
+        all.extend(
+            found
+                .iter()
+                .map(|why| format!("config_entries.bootstrap[{number}]: {why}")),
+        );
     }
     all
 }
@@ -108,7 +119,11 @@ pub fn warnings(config: &RuntimeConfig) -> Vec<String> {
 /// The warning about an invalid entry. A warning has one line, so a list of errors is joined.
 fn not_written(why: &dyn Display) -> String {
     let why = why.to_string();
-    let lines: Vec<&str> = why.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    let lines: Vec<&str> = why
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .collect();
     match lines.split_first() {
         Some((heading, items)) if !items.is_empty() => {
             format!("it would not be written: {heading} {}", items.join("; "))
@@ -121,7 +136,10 @@ fn not_written(why: &dyn Display) -> String {
 fn denial_for(sent: &Value) -> Option<Entry> {
     let text = |key| {
         let mut members = sent.as_object()?.iter();
-        members.find(|(name, _)| name.eq_ignore_ascii_case(key))?.1.as_str()
+        members
+            .find(|(name, _)| name.eq_ignore_ascii_case(key))?
+            .1
+            .as_str()
     };
     let service = text("Name").filter(|_| text("Kind") == Some(kind::INTENTIONS))?;
     let all = IntentionSource {
@@ -143,8 +161,10 @@ async fn write_missing(server: &Server, api: &Api, mut entries: Vec<Entry>) {
         let count = entries.len();
         let mut errors = Vec::new();
         for entry in std::mem::take(&mut entries) {
-            let write =
-                MeshCall::Write(EntryWrite::Put { json: entry.to_row().json, cas: Some(0) });
+            let write = MeshCall::Write(EntryWrite::Put {
+                json: entry.to_row().json,
+                cas: Some(0),
+            });
             if let Err(error) = api.mesh().call(&Caller::Server, write).await {
                 errors.push(format!("{}/{}: {error}", entry.kind(), entry.name()));
                 entries.push(entry);

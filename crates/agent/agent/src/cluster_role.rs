@@ -76,15 +76,23 @@ impl Participant {
         parts: &AgentParts,
     ) -> Result<Participant, Failure> {
         if !config.role.server {
-            return ClientPart::start(config, metrics, parts).await.map(Participant::Client);
+            return ClientPart::start(config, metrics, parts)
+                .await
+                .map(Participant::Client);
         }
         let settings = server_config(config, identity.clone(), metrics, parts).await?;
-        let consul_agents =
-            config.join.serves_consul_agents.then(|| settings.rpc.access.admit_consul_agents());
+        let consul_agents = config
+            .join
+            .serves_consul_agents
+            .then(|| settings.rpc.access.admit_consul_agents());
         if consul_agents.is_some() {
             let pool = parts.membership.lan.clone();
             let note = move |address| pool.refused.note_uncertified(address);
-            settings.rpc.access.on_uncertified.get_or_init(|| Box::new(note));
+            settings
+                .rpc
+                .access
+                .on_uncertified
+                .get_or_init(|| Box::new(note));
         }
         let (server, mut control) = start_server(settings, dir).await?;
         server.set_authenticator(Logins::new(&config.node.datacenter));
@@ -106,7 +114,13 @@ impl Participant {
         let offer = consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
         let offer = shutdown.clone().run_until_cancelled_owned(offer);
         tasks.spawn(boxed(async { offer.await.unwrap_or_default() }));
-        tasks.spawn(boxed(own_cluster::publish(pool, config.clone(), cluster, disk, read)));
+        tasks.spawn(boxed(own_cluster::publish(
+            pool,
+            config.clone(),
+            cluster,
+            disk,
+            read,
+        )));
         tasks.spawn(parts.membership.wan.clone().describe(server.clone()));
         Ok(Participant::Server(Box::new(ServerPart {
             server,
@@ -153,9 +167,15 @@ impl Participant {
 
     /// The task that serves Consul's agents, if this server does that.
     pub fn serve_consul_agents(&mut self, handle: &Arc<ApiHandle>) -> Option<Task> {
-        let Participant::Server(running) = self else { return None };
+        let Participant::Server(running) = self else {
+            return None;
+        };
         let connections = running.consul_agents.take()?;
-        Some(tribune_consul_rpc::serve(connections, running.server.clone(), handle.clone()))
+        Some(tribune_consul_rpc::serve(
+            connections,
+            running.server.clone(),
+            handle.clone(),
+        ))
     }
 
     /// What has to be ready before the start is complete.
@@ -231,7 +251,9 @@ impl ClientPart {
         metrics: Registry,
         parts: &AgentParts,
     ) -> Result<ClientPart, Failure> {
-        let Membership { node_id, lan: pool, .. } = &parts.membership;
+        let Membership {
+            node_id, lan: pool, ..
+        } = &parts.membership;
         let Security { access, tls, .. } = &parts.security;
         let listener = match config.role.is_keeper {
             true => Some(open_server_port(config).await?),
@@ -268,15 +290,36 @@ impl ClientPart {
         tasks.spawn(run);
         tasks.spawn(boxed(pool.clone().refresh(agent.foreign_servers())));
         let (members, tokens) = (pool.watch(), access.tokens.subscribe());
-        tasks.spawn(agent.follow_keepers(KeeperConfig { members, tokens, data_dir, listener }));
+        tasks.spawn(agent.follow_keepers(KeeperConfig {
+            members,
+            tokens,
+            data_dir,
+            listener,
+        }));
         if tribune_auth::agent_tokens::has_auto_encrypt(config) {
             let (config, node_id) = (config.clone(), node_id.clone());
             let (agent, access, own) = (agent.clone(), access.clone(), tls.automatic.clone());
-            tasks.spawn(AutoEncrypt { config, node_id, agent, port, access, own }.run());
+            tasks.spawn(
+                AutoEncrypt {
+                    config,
+                    node_id,
+                    agent,
+                    port,
+                    access,
+                    own,
+                }
+                .run(),
+            );
         }
         let (_, disk) = watch::channel(DiskHealth::Good);
         let read = |cluster: &OwnCluster| (cluster.tag(), cluster.earlier(), cluster.size);
-        tasks.spawn(boxed(own_cluster::publish(pool.clone(), config.clone(), servers, disk, read)));
+        tasks.spawn(boxed(own_cluster::publish(
+            pool.clone(),
+            config.clone(),
+            servers,
+            disk,
+            read,
+        )));
         let changes = PoolChanges {
             members: pool.watch(),
             knows_pool: pool.knows_pool(),
@@ -299,9 +342,15 @@ async fn open_server_port(config: &RuntimeConfig) -> Result<TcpListener, Failure
 fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
     let (pool, tls) = (&parts.membership.lan, &parts.security.tls);
     let without_gossip = || watch::channel(GossipKey::new(config.encrypt.expose()).into()).1;
-    let keyring = pool.keys().map_or_else(without_gossip, |keys| keys.keyring.subscribe());
-    let access =
-        PortAccess::new(keyring, tls.port.subscribe(), pool.watch(), &config.node.datacenter);
+    let keyring = pool
+        .keys()
+        .map_or_else(without_gossip, |keys| keys.keyring.subscribe());
+    let access = PortAccess::new(
+        keyring,
+        tls.port.subscribe(),
+        pool.watch(),
+        &config.node.datacenter,
+    );
     if let Some(keys) = parts.membership.wan.keys() {
         access.wan_keyring.get_or_init(|| keys.keyring.subscribe());
     }
@@ -312,7 +361,11 @@ fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
 fn server_stopped(why: ServerFailure) -> Failure {
     let text = format!("the server stopped: {why}");
     match why.successor() {
-        Some(successor) => own_cluster::Successor { cluster: successor, text }.into(),
+        Some(successor) => own_cluster::Successor {
+            cluster: successor,
+            text,
+        }
+        .into(),
         None => text.into(),
     }
 }
@@ -324,7 +377,9 @@ async fn start_server(
 ) -> Result<(Server, ServerControl), Failure> {
     let disk = dir.map(|dir| dir.disk.clone());
     let started = run_detached("start", move || tribune_server::start(settings, disk))?;
-    Ok(started.await.map_err(|_| server_stopped(ServerFailure::Thread("start")))??)
+    Ok(started
+        .await
+        .map_err(|_| server_stopped(ServerFailure::Thread("start")))??)
 }
 
 /// Runs long work on a thread that does not keep the process from ending.
@@ -346,7 +401,11 @@ async fn server_config(
     metrics: Registry,
     parts: &AgentParts,
 ) -> Result<ServerConfig, Failure> {
-    let Membership { lan: pool, wan: wan_pool, .. } = &parts.membership;
+    let Membership {
+        lan: pool,
+        wan: wan_pool,
+        ..
+    } = &parts.membership;
     let access = &parts.security.access;
     let (cluster_id, listener) = (random_uuid(), open_server_port(config).await?);
     let trust_id = config.ca.cluster_id.unwrap_or(cluster_id);
@@ -360,13 +419,18 @@ async fn server_config(
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),
             lan: pool.handle().cloned(),
-            wan: wan_pool.handle().map(|wan| (wan.clone(), port_access(config, parts))),
+            wan: wan_pool
+                .handle()
+                .map(|wan| (wan.clone(), port_access(config, parts))),
             federation: Default::default(),
             datacenters: Default::default(),
             diagnosis: DiagnosisState::new(Box::new(certificate_end)).into(),
             trends: Default::default(),
             mesh: crate::mesh::server_state(config).into(),
-            lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },
+            lifetimes: Lifetimes {
+                root: config.ca.root_ttl,
+                leaf: config.ca.leaf_ttl,
+            },
         },
         joins: own_cluster::joins_others(config),
         remembered_cluster: own_cluster::remembered(config).map(|known| known.id),
@@ -381,14 +445,21 @@ async fn server_config(
             datacenter: config.node.datacenter.clone(),
             access: port_access(config, parts),
         },
-        bootstrap_expect: if forms_alone { 1 } else { config.role.bootstrap_expect },
+        bootstrap_expect: if forms_alone {
+            1
+        } else {
+            config.role.bootstrap_expect
+        },
         raft_multiplier: config.role.raft_multiplier,
         acl: access.resolver.clone(),
         new_cluster: tribune_server::NewCluster {
             autopilot: first_settings(&config.autopilot),
             feature_gates: config.feature_gates.clone(),
             entries: crate::bootstrap_entries::automatic(config),
-            first: Some((cluster_id, built_in::new_root(trust_id, config.ca.root_ttl)?)),
+            first: Some((
+                cluster_id,
+                built_in::new_root(trust_id, config.ca.root_ttl)?,
+            )),
         },
         snapshot_entries: config.role.snapshot_threshold.into(),
         leader_wait: config.role.rpc_hold_timeout,

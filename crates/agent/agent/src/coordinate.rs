@@ -30,16 +30,23 @@ pub async fn report(api: Arc<Api>) {
             None => Default::default(),
         };
         let query = query::coordinates(CoordinateQuery::Node(node.clone(), None));
-        let stored = cluster.read(query, Read::stale(&access.agent_token())).await;
+        let stored = cluster
+            .read(query, Read::stale(&access.agent_token()))
+            .await;
         let is_due = |rows: &[Arc<CoordinateRow>]| {
             rows.iter().all(|row| coordinate.replaces(&row.coordinate))
         };
         if !stored.is_ok_and(|rows| is_due(&rows)) {
             continue;
         }
-        let update = CoordinateRow { node: node.clone(), segment: String::new(), coordinate };
-        if let Err(error) =
-            cluster.signal(Signal::Coordinate(Box::new(update)), access.agent_token()).await
+        let update = CoordinateRow {
+            node: node.clone(),
+            segment: String::new(),
+            coordinate,
+        };
+        if let Err(error) = cluster
+            .signal(Signal::Coordinate(Box::new(update)), access.agent_token())
+            .await
         {
             tracing::debug!(%error, "cannot write the coordinate of this node");
         }

@@ -11,7 +11,10 @@ use tribune_server::{Server, copies};
 
 pub fn settings(config: &RuntimeConfig, access: &AgentAccess) -> Settings {
     let (node, security) = (&config.node, &config.security);
-    let others = node.kv_replication.iter().filter(|(_, source)| **source != node.datacenter);
+    let others = node
+        .kv_replication
+        .iter()
+        .filter(|(_, source)| **source != node.datacenter);
     Settings {
         datacenter: node.datacenter.clone(),
         primary: node.primary_datacenter.clone(),
@@ -49,5 +52,8 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
             }
         }
     };
-    tokio::join!(follow_settings, copies::run(server.clone(), api.monitoring.telemetry.registry()));
+    tokio::join!(
+        follow_settings,
+        copies::run(server.clone(), api.monitoring.telemetry.registry())
+    );
 }

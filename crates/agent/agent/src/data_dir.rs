@@ -45,7 +45,11 @@ impl Data {
         }
         let node_id = uuid::Uuid::try_parse(&config.node.id).ok();
         let Some(path) = config.role.data_dir.as_ref().filter(|_| !config.dev) else {
-            return Ok(Data { identity: Identity::fresh(node_id), dir: None, import: None });
+            return Ok(Data {
+                identity: Identity::fresh(node_id),
+                dir: None,
+                import: None,
+            });
         };
         let options = DataDirOptions {
             node: config.node.name.as_str().into(),
@@ -60,7 +64,11 @@ impl Data {
             Some(takeover) => await_exit(|| takeover.import(config, &mut dir), consul_runs)?,
             None => None,
         };
-        Ok(Data { identity: dir.identity.clone(), dir: Some(dir), import })
+        Ok(Data {
+            identity: dir.identity.clone(),
+            dir: Some(dir),
+            import,
+        })
     }
 }
 
@@ -107,7 +115,11 @@ pub async fn refuse_consul_servers(
 /// shutdown.
 pub async fn watch(mut monitor: DirMonitor, is_server: bool, shutdown: CancellationToken) {
     let mut reported = None;
-    while shutdown.run_until_cancelled(sleep(MONITOR_INTERVAL)).await.is_some() {
+    while shutdown
+        .run_until_cancelled(sleep(MONITOR_INTERVAL))
+        .await
+        .is_some()
+    {
         // A disk that hangs must not hold up other tasks.
         let found = spawn_blocking(move || (monitor.removed(), monitor)).await;
         let Ok((removed, same)) = found else { return };
@@ -123,7 +135,10 @@ pub async fn watch(mut monitor: DirMonitor, is_server: bool, shutdown: Cancellat
 pub async fn mark_log(server: Server, path: PathBuf, shutdown: CancellationToken) {
     let (mut marked, mut is_last) = (None, false);
     while !is_last {
-        is_last = shutdown.run_until_cancelled(sleep(MONITOR_INTERVAL)).await.is_none();
+        is_last = shutdown
+            .run_until_cancelled(sleep(MONITOR_INTERVAL))
+            .await
+            .is_none();
         if let Some(mark) = log_mark::of(&server.view())
             && marked.replace(mark) != Some(mark)
         {

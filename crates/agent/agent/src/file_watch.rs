@@ -40,7 +40,12 @@ impl FileWatch {
     pub async fn start(args: &AgentArgs, config: &RuntimeConfig) -> FileWatch {
         let files = ConfigFiles::new(args, config);
         let read = scan(&files).await;
-        FileWatch { files, last: read.clone(), read, changed_scans: 0 }
+        FileWatch {
+            files,
+            last: read.clone(),
+            read,
+            changed_scans: 0,
+        }
     }
 
     /// Uses the files of a new configuration. A new certificate counts as a change.
@@ -70,7 +75,9 @@ impl FileWatch {
 /// If a file system hangs, only this waits.
 async fn scan(files: &ConfigFiles) -> FileStamps {
     let files = files.clone();
-    spawn_blocking(move || files.stamps()).await.unwrap_or_default()
+    spawn_blocking(move || files.stamps())
+        .await
+        .unwrap_or_default()
 }
 
 /// Where the configuration of an agent comes from.
@@ -93,21 +100,36 @@ impl ConfigFiles {
             of_agent.flat_map(|tls| [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file]);
         let balancers = config.load_balancers.iter();
         let of_balancers = balancers.flat_map(|balancer| {
-            [&balancer.cert_file, &balancer.key_file, &balancer.instance_ca_file]
+            [
+                &balancer.cert_file,
+                &balancer.key_file,
+                &balancer.instance_ca_file,
+            ]
         });
         // A front door follows its own certificates without a reload.
         let of_front_doors = config.front_doors.iter().flat_map(|door| {
             let (tls, mut files) = (&door.settings.tls, vec![&door.balancer.instance_ca_file]);
             files.extend(&tls.client_ca_file);
-            files.extend(door.settings.tracing.iter().flat_map(|tracing| &tracing.ca_file));
+            files.extend(
+                door.settings
+                    .tracing
+                    .iter()
+                    .flat_map(|tracing| &tracing.ca_file),
+            );
             if let Some(acme) = &tls.acme {
                 files.extend(&acme.ca_file);
-                files.extend(acme.external_account.iter().map(|account| &account.key_file));
+                files.extend(
+                    acme.external_account
+                        .iter()
+                        .map(|account| &account.key_file),
+                );
             }
             files
         });
         let of_balancers = of_balancers.chain(of_front_doors);
-        let of_balancers = of_balancers.filter(|file| !file.is_empty()).map(PathBuf::from);
+        let of_balancers = of_balancers
+            .filter(|file| !file.is_empty())
+            .map(PathBuf::from);
         let certificates = of_agent.flatten().cloned();
         ConfigFiles {
             args: Arc::new(args.clone()),
@@ -122,7 +144,9 @@ impl ConfigFiles {
             // Editors and tools make others.
             stamps.add_all(Path::new(path), |file| self.args.reads(file));
         }
-        self.certificates.iter().for_each(|path| stamps.add_all(path, |_| true));
+        self.certificates
+            .iter()
+            .for_each(|path| stamps.add_all(path, |_| true));
         stamps
     }
 }
@@ -167,10 +191,15 @@ mod tests {
         let file = std::env::temp_dir().join(format!("tribune-watch-{}.json", std::process::id()));
         fs::write(&file, "{}").unwrap();
         let path = file.display().to_string();
-        let args = AgentArgs { config_paths: vec![path], ..AgentArgs::default() };
+        let args = AgentArgs {
+            config_paths: vec![path],
+            ..AgentArgs::default()
+        };
         let config = tribune_fixtures::config("");
         let mut watch = FileWatch::start(&args, &config).await;
-        let is_quiet = tokio::time::timeout(SCAN_INTERVAL * 5, watch.changed()).await.is_err();
+        let is_quiet = tokio::time::timeout(SCAN_INTERVAL * 5, watch.changed())
+            .await
+            .is_err();
         assert!(is_quiet, "nothing has changed");
         fs::write(&file, "{   ").unwrap();
         let half = tokio::time::timeout(SCAN_INTERVAL * 3 / 2, watch.changed()).await;
@@ -187,7 +216,10 @@ mod tests {
         let file = std::env::temp_dir().join(format!("tribune-busy-{}.json", std::process::id()));
         fs::write(&file, "").unwrap();
         let path = file.display().to_string();
-        let args = AgentArgs { config_paths: vec![path], ..AgentArgs::default() };
+        let args = AgentArgs {
+            config_paths: vec![path],
+            ..AgentArgs::default()
+        };
         let mut watch = FileWatch::start(&args, &tribune_fixtures::config("")).await;
         let mut text = String::new();
         let scans = loop {
@@ -251,7 +283,13 @@ mod tests {
             at("cas"),
             at("balancer.pem"),
         );
-        let args = ["-dev", "-config-dir", &at("conf"), "-config-file", &at("one.json")];
+        let args = [
+            "-dev",
+            "-config-dir",
+            &at("conf"),
+            "-config-file",
+            &at("one.json"),
+        ];
         let args = args.into_iter().chain(["-hcl", &tls]).map(str::to_owned);
         let args = parse_agent_args(&args.collect::<Vec<_>>()).unwrap();
         let config = load(&args, &Machine).unwrap().config;
@@ -266,7 +304,9 @@ mod tests {
                 fs::rename(conf.join("a.tmp"), conf.join("a.json")).unwrap();
             }),
             ("conf/c.json", &|| write("conf/c.json", "{}")),
-            ("conf/c.json", &|| fs::remove_file(conf.join("c.json")).unwrap()),
+            ("conf/c.json", &|| {
+                fs::remove_file(conf.join("c.json")).unwrap()
+            }),
             ("conf/b.hcl", &|| {
                 symlink(root.join("v2"), conf.join("..next")).unwrap();
                 fs::rename(conf.join("..next"), conf.join("..data")).unwrap();

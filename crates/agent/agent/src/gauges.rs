@@ -48,7 +48,10 @@ pub fn register(
 ) {
     let cpu = Mutex::new(tribune_os::machine::CpuTimes::default());
     registry.compute(move |gauges| {
-        let mut put = Put { gauges, datacenter: &config.node.datacenter };
+        let mut put = Put {
+            gauges,
+            datacenter: &config.node.datacenter,
+        };
         of_pool(&mut put, cluster.as_ref(), &pool);
         if !config.role.server {
             estimate_autopilot(&mut put, cluster.as_ref(), &pool);
@@ -73,7 +76,11 @@ impl Put<'_> {
     }
 
     fn labelled(&mut self, name: &'static str, labels: Labels, value: f64) {
-        self.gauges.push(ComputedGauge { name, labels, value });
+        self.gauges.push(ComputedGauge {
+            name,
+            labels,
+            value,
+        });
     }
 
     /// A gauge of the datacenter, or of one kind in it.
@@ -90,9 +97,18 @@ fn of_pool(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
     let servers = members.iter().filter(|member| is_server(member)).count();
     put.local("members.servers", None, count(servers));
     put.local("members.clients", None, count(members.len() - servers));
-    put.local("raft.leader_known", None, cluster.contact().known_leader.into());
-    let (version, pre) = CONSUL_VERSION.split_once('-').unwrap_or((CONSUL_VERSION, ""));
-    let labels = vec![("version", version.to_owned()), ("pre_release", pre.to_owned())];
+    put.local(
+        "raft.leader_known",
+        None,
+        cluster.contact().known_leader.into(),
+    );
+    let (version, pre) = CONSUL_VERSION
+        .split_once('-')
+        .unwrap_or((CONSUL_VERSION, ""));
+    let labels = vec![
+        ("version", version.to_owned()),
+        ("pre_release", pre.to_owned()),
+    ];
     put.labelled("version", labels, 1.0);
 }
 
@@ -101,14 +117,23 @@ fn estimate_autopilot(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) 
     let (status, mut servers) = (cluster.status(), pool.members());
     servers.retain(|member| member.status == MemberStatus::Alive && is_server(member));
     let voters = status.peers.len();
-    let alive = if status.leader.is_some() { servers.len().min(voters) } else { 0 };
+    let alive = if status.leader.is_some() {
+        servers.len().min(voters)
+    } else {
+        0
+    };
     put.plain("autopilot.healthy", (alive > 0 && alive == voters).into());
-    put.plain("autopilot.failure_tolerance", count(alive.saturating_sub(voters / 2 + 1)));
+    put.plain(
+        "autopilot.failure_tolerance",
+        count(alive.saturating_sub(voters / 2 + 1)),
+    );
 }
 
 fn of_certificates(put: &mut Put<'_>, tls: &AgentTls) {
     let all = tls.certificates();
-    let own = all.iter().filter(|used| !used.is_ca && used.usage != "load_balancer");
+    let own = all
+        .iter()
+        .filter(|used| !used.is_ca && used.usage != "load_balancer");
     if let Some(ends) = own.map(|used| used.info.not_after_s).min() {
         put.plain("agent.tls.cert.expiry", seconds_until(ends));
     }
@@ -116,12 +141,20 @@ fn of_certificates(put: &mut Put<'_>, tls: &AgentTls) {
     let mut ends = SortedMap::new();
     for used in all {
         let warns = used.warning_days(tribune_base::clock::now_s()).is_some();
-        let UsedCertificate { usage, file, info, .. } = used;
-        let end = ends.entry((usage, file, info.subject)).or_insert((info.not_after_s, warns));
+        let UsedCertificate {
+            usage, file, info, ..
+        } = used;
+        let end = ends
+            .entry((usage, file, info.subject))
+            .or_insert((info.not_after_s, warns));
         *end = (info.not_after_s, warns).min(*end);
     }
     for ((usage, file, subject), (end, warns)) in ends {
-        let labels = vec![("usage", usage.to_owned()), ("file", file), ("subject", subject)];
+        let labels = vec![
+            ("usage", usage.to_owned()),
+            ("file", file),
+            ("subject", subject),
+        ];
         put.labelled("certificate.expires_soon", labels.clone(), warns.into());
         put.labelled("certificate.expiry", labels, seconds_until(end));
     }
@@ -155,12 +188,26 @@ struct StateGauges {
 impl StateGauges {
     /// The last gauges if they are recent, or else new ones.
     fn recent(&mut self, view: &View, datacenter: &str) -> Vec<ComputedGauge> {
-        if self.last.as_ref().is_none_or(|(computed, _)| computed.elapsed() >= INTERVAL / 2) {
+        if self
+            .last
+            .as_ref()
+            .is_none_or(|(computed, _)| computed.elapsed() >= INTERVAL / 2)
+        {
             let mut gauges = Vec::new();
-            of_state(&mut Put { gauges: &mut gauges, datacenter }, view, self.usage(view));
+            of_state(
+                &mut Put {
+                    gauges: &mut gauges,
+                    datacenter,
+                },
+                view,
+                self.usage(view),
+            );
             self.last = Some((Instant::now(), gauges));
         }
-        self.last.iter().flat_map(|(_, gauges)| gauges.clone()).collect()
+        self.last
+            .iter()
+            .flat_map(|(_, gauges)| gauges.clone())
+            .collect()
     }
 
     /// Counts the catalog only if it has changed.
@@ -178,13 +225,21 @@ impl StateGauges {
 fn of_state(put: &mut Put<'_>, view: &View, usage: &CatalogUsage) {
     put.local("state.nodes", None, count(usage.nodes));
     put.local("state.services", None, count(usage.services));
-    put.local("state.service_instances", None, count(usage.service_instances));
+    put.local(
+        "state.service_instances",
+        None,
+        count(usage.service_instances),
+    );
     put.local("state.kv_entries", None, count(view.kv().len()));
     for (kind, number) in &usage.connect_service_instances {
         put.local("state.connect_instances", Some(kind), count(*number));
     }
     for kind in ENTRY_KINDS {
-        put.local("state.config_entries", Some(kind), count(view.entries().list(kind).len()));
+        put.local(
+            "state.config_entries",
+            Some(kind),
+            count(view.entries().list(kind).len()),
+        );
     }
     // The agent does not support peering.
     put.local("state.peerings", None, 0.0);
@@ -199,7 +254,10 @@ fn of_state(put: &mut Put<'_>, view: &View, usage: &CatalogUsage) {
 }
 
 fn of_host(put: &mut Put<'_>, data_path: &Path, cpu: &Mutex<tribune_os::machine::CpuTimes>) {
-    let (memory, disk) = (tribune_os::machine::memory(), tribune_os::machine::disk(data_path));
+    let (memory, disk) = (
+        tribune_os::machine::memory(),
+        tribune_os::machine::disk(data_path),
+    );
     if let Ok(memory) = memory {
         put.plain("host.memory.total", count(memory.total));
         put.plain("host.memory.available", count(memory.available));
@@ -213,11 +271,24 @@ fn of_host(put: &mut Put<'_>, data_path: &Path, cpu: &Mutex<tribune_os::machine:
         put.labelled("host.disk.used", labels(), count(disk.used));
         put.labelled("host.disk.available", labels(), count(disk.free));
         put.labelled("host.disk.used_percent", labels(), disk.used_percent);
-        put.labelled("host.disk.inodes_percent", labels(), disk.inodes_used_percent);
+        put.labelled(
+            "host.disk.inodes_percent",
+            labels(),
+            disk.inodes_used_percent,
+        );
     }
     put.plain("host.uptime", count(tribune_os::machine::uptime_s()));
     let mut times = cpu.lock().unwrap_or_else(PoisonError::into_inner);
-    for (processor, CpuShares { user, system, idle, iowait }) in times.shares_since_last() {
+    for (
+        processor,
+        CpuShares {
+            user,
+            system,
+            idle,
+            iowait,
+        },
+    ) in times.shares_since_last()
+    {
         let labels = || vec![("cpu", processor.clone())];
         put.labelled("host.cpu.user", labels(), user);
         put.labelled("host.cpu.system", labels(), system);
@@ -230,7 +301,11 @@ fn of_host(put: &mut Put<'_>, data_path: &Path, cpu: &Mutex<tribune_os::machine:
 }
 
 fn seconds_until(unix_s: i64) -> f64 {
-    count(u64::try_from(unix_s).unwrap_or(0).saturating_sub(unix_time().as_secs()))
+    count(
+        u64::try_from(unix_s)
+            .unwrap_or(0)
+            .saturating_sub(unix_time().as_secs()),
+    )
 }
 
 /// A number as the value of a gauge; beyond 2^53 it is rounded.
@@ -252,19 +327,36 @@ mod tests {
     fn the_catalog_is_counted_again_only_after_it_changes() {
         let (mut store, mut gauges) = (Store::default(), StateGauges::default());
         let mut apply = |at, command| {
-            store.apply(&Entry { at: LogIndex(at), stamp: Stamp::default(), command });
+            store.apply(&Entry {
+                at: LogIndex(at),
+                stamp: Stamp::default(),
+                command,
+            });
             store.view()
         };
         let register = |name: &str| {
-            let node = NodeRow { node: name.into(), address: "::1".into(), ..NodeRow::default() };
-            let register =
-                Register { node, skip_node_update: false, service: None, checks: Vec::new() };
+            let node = NodeRow {
+                node: name.into(),
+                address: "::1".into(),
+                ..NodeRow::default()
+            };
+            let register = Register {
+                node,
+                skip_node_update: false,
+                service: None,
+                checks: Vec::new(),
+            };
             Command::Catalog(CatalogCommand::Register(register.into()))
         };
         assert_eq!(gauges.usage(&apply(10, register("a"))).nodes, 1);
         // A new count would replace this.
         gauges.usage.nodes = 7;
-        assert_eq!(gauges.usage(&apply(11, tribune_fixtures::kv::put("k", "v"))).nodes, 7);
+        assert_eq!(
+            gauges
+                .usage(&apply(11, tribune_fixtures::kv::put("k", "v")))
+                .nodes,
+            7
+        );
         assert_eq!(gauges.usage(&apply(12, register("b"))).nodes, 2);
     }
 
@@ -275,17 +367,24 @@ mod tests {
         let config = tribune_fixtures::config(
             r#"ports { serf_lan = -1 } telemetry { prometheus_retention_time = "1m" }"#,
         );
-        let pool = LanPool::start(&config, &Identity::fresh(None), None).unwrap().into();
+        let pool = LanPool::start(&config, &Identity::fresh(None), None)
+            .unwrap()
+            .into();
         register(&registry, config.clone(), cluster, pool, Arc::default());
         register_state(&registry, config.clone(), || Store::default().view());
-        let text = Telemetry::new(registry, &config.telemetry, "machine").prometheus().unwrap();
+        let text = Telemetry::new(registry, &config.telemetry, "machine")
+            .prometheus()
+            .unwrap();
         for line in [
             "consul_state_peerings{datacenter=\"dc1\"} 0",
             "consul_state_config_entries{datacenter=\"dc1\",kind=\"service-defaults\"} 0",
             "consul_state_nodes{datacenter=\"dc1\"} 0",
             "consul_runtime_heap_objects 0",
         ] {
-            assert!(text.lines().any(|found| found == line), "{line} not in {text}");
+            assert!(
+                text.lines().any(|found| found == line),
+                "{line} not in {text}"
+            );
         }
         // Without a root there is no end of one.
         assert!(!text.contains("_ca_expiry"), "{text}");

@@ -58,8 +58,9 @@ impl Listeners {
         let network = &config.network;
         let has_https = !network.https.is_empty();
         let automatic = handle.api().security.tls.automatic.clone();
-        let tls =
-            has_https.then(|| https::server(&config.https, "https", &automatic)).transpose()?;
+        let tls = has_https
+            .then(|| https::server(&config.https, "https", &automatic))
+            .transpose()?;
         if has_https
             && config.https.cert_file.is_none()
             && !tribune_auth::agent_tokens::has_auto_encrypt(config)
@@ -80,10 +81,17 @@ impl Listeners {
         for (address, is_https) in
             addresses.chain(network.https.iter().map(|address| (address, true)))
         {
-            let (purpose, tls) =
-                if is_https { ("HTTPS", listeners.https.clone()) } else { ("HTTP", None) };
+            let (purpose, tls) = if is_https {
+                ("HTTPS", listeners.https.clone())
+            } else {
+                ("HTTP", None)
+            };
             let listener = listeners.bind(address, (purpose, tls), config).await?;
-            tasks.spawn(handle.clone().serve(listener, limits.clone(), shutdown.clone()));
+            tasks.spawn(
+                handle
+                    .clone()
+                    .serve(listener, limits.clone(), shutdown.clone()),
+            );
         }
         Ok(listeners)
     }
@@ -92,7 +100,10 @@ impl Listeners {
     /// which the configuration gives to something else.
     pub async fn open_grpc(&mut self, handle: &Arc<ApiHandle>, tasks: &mut JoinSet<()>) {
         let api = handle.api();
-        let (config, server) = (&api.config, GrpcServer::new(handle.clone(), self.limits.clone()));
+        let (config, server) = (
+            &api.config,
+            GrpcServer::new(handle.clone(), self.limits.clone()),
+        );
         let has_certificate = config.grpc.tls.cert_file.is_some() || config.grpc.uses_auto_cert;
         match self.prepare_grpc(config) {
             _ if config.network.grpc_tls.is_empty() => {}
@@ -126,15 +137,24 @@ impl Listeners {
             .iter()
             .filter(is_wanted)
             .filter_map(|it| Some((it, Some(self.grpc_tls.clone()?))));
-        for (address, tls) in
-            Vec::from_iter(config.network.grpc.iter().map(|it| (it, None)).chain(with_tls))
-        {
+        for (address, tls) in Vec::from_iter(
+            config
+                .network
+                .grpc
+                .iter()
+                .map(|it| (it, None))
+                .chain(with_tls),
+        ) {
             match self.bind(address, (GRPC, tls), config).await {
                 Ok(listener) => {
                     open.push(address.clone());
                     tracing::info!(%address, "serving xDS by gRPC");
                     let serving = server.clone().serve(listener);
-                    let serving = api.lifecycle.ending.clone().run_until_cancelled_owned(serving);
+                    let serving = api
+                        .lifecycle
+                        .ending
+                        .clone()
+                        .run_until_cancelled_owned(serving);
                     tasks.spawn(boxed(async { _ = serving.await }));
                 }
                 Err(error) => {
@@ -151,7 +171,9 @@ impl Listeners {
 
     fn prepare_grpc(&self, config: &RuntimeConfig) -> Result<Arc<ServerConfig>, Failure> {
         let mut tls = https::server(&config.grpc.tls, "grpc", &self.automatic)?;
-        Arc::make_mut(&mut tls).alpn_protocols.insert(0, b"h2".to_vec());
+        Arc::make_mut(&mut tls)
+            .alpn_protocols
+            .insert(0, b"h2".to_vec());
         Ok(tls)
     }
 
@@ -162,7 +184,11 @@ impl Listeners {
         config: &RuntimeConfig,
     ) -> Result<Listener, Failure> {
         // An earlier process has ended by the time that the gRPC ports open.
-        let wait_max = if purpose == GRPC { Duration::ZERO } else { ENDING_TIME_MAX };
+        let wait_max = if purpose == GRPC {
+            Duration::ZERO
+        } else {
+            ENDING_TIME_MAX
+        };
         let failed = cannot_listen(address, purpose);
         let tls = tls.map(|tls| Tls {
             config: tls.subscribe(),
@@ -238,7 +264,10 @@ fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     tribune_os::net::sockets::check_unix_path(path)?;
     if let Ok(there) = std::fs::symlink_metadata(path) {
         if !there.file_type().is_socket() {
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, "it is not a socket"));
+            return Err(io::Error::new(
+                io::ErrorKind::AlreadyExists,
+                "it is not a socket",
+            ));
         }
         if UnixStream::connect(path).is_ok() {
             return Err(io::ErrorKind::AddrInUse.into());
@@ -289,11 +318,17 @@ mod tests {
         let path = path("door");
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let listener = bind_unix(&path).unwrap();
-        assert_eq!(bind_unix(&path).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(
+            bind_unix(&path).unwrap_err().kind(),
+            io::ErrorKind::AddrInUse
+        );
         drop(listener);
         std::fs::remove_file(&path).unwrap();
         std::fs::write(&path, "data").unwrap();
-        assert_eq!(bind_unix(&path).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(
+            bind_unix(&path).unwrap_err().kind(),
+            io::ErrorKind::AlreadyExists
+        );
         assert_eq!(std::fs::read(&path).unwrap(), b"data");
         std::fs::remove_file(&path).unwrap();
     }
@@ -302,11 +337,23 @@ mod tests {
     async fn a_socket_has_the_permissions_it_is_given() {
         let path = path("mode");
         let _listener = bind_unix(&path).unwrap();
-        set_owner(&path, &UnixSockets { user: None, group: None, mode: Some(0o712) }).unwrap();
+        set_owner(
+            &path,
+            &UnixSockets {
+                user: None,
+                group: None,
+                mode: Some(0o712),
+            },
+        )
+        .unwrap();
         let mode = std::fs::metadata(&path).unwrap().permissions().mode();
         std::fs::remove_file(&path).unwrap();
         assert_eq!(mode & 0o777, 0o712);
-        let nobody = UnixSockets { user: Some("no-such-user".into()), group: None, mode: None };
+        let nobody = UnixSockets {
+            user: Some("no-such-user".into()),
+            group: None,
+            mode: None,
+        };
         let error = set_owner(&path, &nobody).unwrap_err().to_string();
         assert_eq!(error, "unix_sockets.user: unknown user \"no-such-user\"");
     }

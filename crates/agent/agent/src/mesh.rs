@@ -35,7 +35,9 @@ const ENVOY_INTERVAL: Duration = Duration::from_secs(5);
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub fn server_state(config: &RuntimeConfig) -> MeshState {
-    let RuntimeConfig { node, security, ca, .. } = config;
+    let RuntimeConfig {
+        node, security, ca, ..
+    } = config;
     MeshState::new(MeshSettings {
         is_enabled: security.connect_enabled,
         denies_by_default: match &*security.default_intention_policy {
@@ -44,7 +46,10 @@ pub fn server_state(config: &RuntimeConfig) -> MeshState {
         },
         datacenter: node.datacenter.clone(),
         domain: config.dns.domain.clone(),
-        lifetimes: Lifetimes { root: ca.root_ttl, leaf: ca.leaf_ttl },
+        lifetimes: Lifetimes {
+            root: ca.root_ttl,
+            leaf: ca.leaf_ttl,
+        },
     })
 }
 
@@ -63,7 +68,13 @@ pub async fn announce_envoy(api: Arc<Api>) {
     }
     loop {
         let has_envoy = api.monitoring.xds.has_proxy();
-        if api.membership.lan.set_tags([(ENVOY, has_envoy.then_some("1"))]).await.is_err() {
+        if api
+            .membership
+            .lan
+            .set_tags([(ENVOY, has_envoy.then_some("1"))])
+            .await
+            .is_err()
+        {
             return;
         }
         sleep(ENVOY_INTERVAL).await;
@@ -79,12 +90,19 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
     while !api.lifecycle.ending.is_cancelled() {
         running.retain(|_, sidecar| !sidecar.updates.is_finished());
         for registration in local.registrations().await {
-            let Some(row) = registration.service.filter(|row| row.kind == "connect-proxy") else {
+            let Some(row) = registration
+                .service
+                .filter(|row| row.kind == "connect-proxy")
+            else {
                 continue;
             };
             let id = row.id.to_string();
             let start = || Sidecar::start(&api, id.clone(), &registration.caller, &mut proxies);
-            running.entry(id.clone()).or_insert_with(start).token.send_replace(registration.caller);
+            running
+                .entry(id.clone())
+                .or_insert_with(start)
+                .token
+                .send_replace(registration.caller);
         }
         sleep(SCAN_PAUSE).await;
         tokio::select! {
@@ -120,7 +138,13 @@ impl Sidecar {
         };
         let traces = tribune_sidecar::traces::of_agent();
         proxies.spawn(tribune_sidecar::run(
-            Options { id: id.clone(), threads: 1, is_in_agent: true, public_tls: None, traces },
+            Options {
+                id: id.clone(),
+                threads: 1,
+                is_in_agent: true,
+                public_tls: None,
+                traces,
+            },
             updates,
             Box::new(report),
         ));
@@ -130,7 +154,10 @@ impl Sidecar {
                 () = sender.closed() => {}
             }
         });
-        Sidecar { token, updates: AbortOnDropHandle::new(tokio::spawn(follow)) }
+        Sidecar {
+            token,
+            updates: AbortOnDropHandle::new(tokio::spawn(follow)),
+        }
     }
 }
 
@@ -142,8 +169,14 @@ async fn pass_updates(
 ) {
     let mut last_error = None;
     let mut is_running = false;
-    let Ok(reservation) = memory::reserve(Holder::Proxy, 0) else { return };
-    let mut memory = SidecarMemory { reservation, route_bytes: 0, wanted_bytes: None };
+    let Ok(reservation) = memory::reserve(Holder::Proxy, 0) else {
+        return;
+    };
+    let mut memory = SidecarMemory {
+        reservation,
+        route_bytes: 0,
+        wanted_bytes: None,
+    };
     loop {
         let request = ProxyRequest {
             caller: token(),
@@ -171,9 +204,11 @@ async fn pass_updates(
             }
             Err(ControlError::UnknownProxy(_)) => return,
             Err(error) if last_error.as_ref() == Some(&error) => {}
-            Err(error) => {
-                drop(sender.send(Update::Problem(last_error.insert(error).to_string())).await)
-            }
+            Err(error) => drop(
+                sender
+                    .send(Update::Problem(last_error.insert(error).to_string()))
+                    .await,
+            ),
         }
         sleep(RETRY_PAUSE).await;
     }
@@ -208,7 +243,11 @@ impl SidecarMemory {
             // The proxy must not confirm it.
             plan.version = 0;
         }
-        if !self.reservation.overdraw(self.route_bytes + intention_bytes) && intention_bytes > 0 {
+        if !self
+            .reservation
+            .overdraw(self.route_bytes + intention_bytes)
+            && intention_bytes > 0
+        {
             plan.deny_for_lack_of_memory();
             _ = self.reservation.overdraw(self.route_bytes);
         }
@@ -217,16 +256,23 @@ impl SidecarMemory {
 
     /// True once, when there is room again for the whole plan.
     fn recover(&mut self) -> bool {
-        self.wanted_bytes.take_if(|bytes| self.reservation.resize(*bytes).is_ok()).is_some()
+        self.wanted_bytes
+            .take_if(|bytes| self.reservation.resize(*bytes).is_ok())
+            .is_some()
     }
 }
 
 fn api_ports(config: &RuntimeConfig) -> Vec<u16> {
     let network = &config.network;
-    [&network.http, &network.https, &network.grpc, &network.grpc_tls]
-        .into_iter()
-        .flatten()
-        .filter_map(ListenAddress::tcp)
-        .map(|address| address.port())
-        .collect()
+    [
+        &network.http,
+        &network.https,
+        &network.grpc,
+        &network.grpc_tls,
+    ]
+    .into_iter()
+    .flatten()
+    .filter_map(ListenAddress::tcp)
+    .map(|address| address.port())
+    .collect()
 }

@@ -37,7 +37,9 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     balancer_ports(config)?;
     written_paths(config)?;
     warnings.extend(consul_files(config)?);
-    let missing = missing_addresses(config).into_iter().chain(missing_for_sockets(config));
+    let missing = missing_addresses(config)
+        .into_iter()
+        .chain(missing_for_sockets(config));
     let missing = missing.chain(tribune_log::syslog_failure(&config.log));
     warnings.extend(missing.map(|why| format!("the agent would not start on this machine: {why}")));
     Ok(warnings)
@@ -68,19 +70,29 @@ fn gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
 /// Refuses a load balancer whose port the agent needs for something else.
 fn balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
     let network = &config.network;
-    let http = network.http.iter().chain(&network.https).filter_map(ListenAddress::tcp);
+    let http = network
+        .http
+        .iter()
+        .chain(&network.https)
+        .filter_map(ListenAddress::tcp);
     let server = Some(network.server).filter(|_| config.role.server);
-    let own = http.chain(network.dns.iter().copied()).chain(network.serf_lan).chain(server);
+    let own = http
+        .chain(network.dns.iter().copied())
+        .chain(network.serf_lan)
+        .chain(server);
     let mut taken = Vec::from_iter(own.map(PortClaim::of_agent));
     let mut balancers = config.balancers();
     balancers.retain(|config| !config.balancer().is_optional);
     for address in balancers.iter().flat_map(BalancerConfig::addresses) {
         let has_both_families = load_balancers::ports::serves_both_families(address, config);
-        let new = PortClaim { address, has_both_families };
+        let new = PortClaim {
+            address,
+            has_both_families,
+        };
         if let Some(other) = taken.iter().find(|old| old.collides_with(new)) {
             let other = other.address;
             return Err(
-                format!("load_balancer: {address} collides with the agent's {other}").into()
+                format!("load_balancer: {address} collides with the agent's {other}").into(),
             );
         }
         taken.push(new);
@@ -92,7 +104,9 @@ fn balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
 fn other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
     let mut can_read = |files: Vec<&Path>| {
-        let unreadable = files.into_iter().find(|file| !tribune_os::files::can_read(file));
+        let unreadable = files
+            .into_iter()
+            .find(|file| !tribune_os::files::can_read(file));
         let warning = |file| format!("cannot read {file:?} here, so it was not checked");
         warnings.extend(unreadable.map(warning));
         unreadable.is_none()
@@ -104,8 +118,18 @@ fn other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
         }
     }
     for balancer in &config.load_balancers {
-        let files = [&balancer.cert_file, &balancer.key_file, &balancer.instance_ca_file];
-        if can_read(files.into_iter().filter(|file| !file.is_empty()).map(Path::new).collect()) {
+        let files = [
+            &balancer.cert_file,
+            &balancer.key_file,
+            &balancer.instance_ca_file,
+        ];
+        if can_read(
+            files
+                .into_iter()
+                .filter(|file| !file.is_empty())
+                .map(Path::new)
+                .collect(),
+        ) {
             load_balancers::plain::tls_configs(balancer)?;
         }
     }
@@ -128,12 +152,22 @@ enum Created {
 fn written_paths(config: &RuntimeConfig) -> Result<(), Failure> {
     let log_file = config.log.file.as_deref().map(tribune_log::file_of_agent);
     let single = [
-        ("data_dir", config.role.data_dir.as_deref(), Created::Directory),
+        (
+            "data_dir",
+            config.role.data_dir.as_deref(),
+            Created::Directory,
+        ),
         ("pid_file", config.role.pid_file.as_deref(), Created::File),
         ("log_file", log_file.as_deref(), Created::File),
     ];
-    let single = single.into_iter().filter_map(|(key, path, kind)| Some((key, path?, kind)));
-    let sinks = config.audit.sinks.iter().map(|sink| ("audit.sink", &*sink.path, Created::File));
+    let single = single
+        .into_iter()
+        .filter_map(|(key, path, kind)| Some((key, path?, kind)));
+    let sinks = config
+        .audit
+        .sinks
+        .iter()
+        .map(|sink| ("audit.sink", &*sink.path, Created::File));
     let sockets = socket_paths(config).map(|path| ("addresses", path, Created::Socket));
     for (key, path, kind) in single.chain(sinks).chain(sockets) {
         if let Some(why) = obstacle(path, kind) {
@@ -149,7 +183,11 @@ fn obstacle(path: &Path, kind: Created) -> Option<String> {
     }
     let existing = |ancestor| Some((ancestor, Path::metadata(ancestor).ok()?.file_type()));
     let (nearest, found) = path.ancestors().find_map(existing)?;
-    match if nearest == path { kind } else { Created::Directory } {
+    match if nearest == path {
+        kind
+    } else {
+        Created::Directory
+    } {
         Created::Directory if !found.is_dir() => Some(format!("{nearest:?} is not a directory")),
         Created::File if found.is_dir() => Some("it is a directory".to_owned()),
         Created::Socket if !found.is_socket() => Some("it exists, and is not a socket".to_owned()),
@@ -159,26 +197,44 @@ fn obstacle(path: &Path, kind: Created) -> Option<String> {
 
 /// The sockets of the HTTP API. The agent starts without one for gRPC.
 fn socket_paths(config: &RuntimeConfig) -> impl Iterator<Item = &Path> {
-    config.network.http.iter().filter_map(|address| match address {
-        ListenAddress::Unix(path) => Some(path.as_path()),
-        ListenAddress::Tcp(_) => None,
-    })
+    config
+        .network
+        .http
+        .iter()
+        .filter_map(|address| match address {
+            ListenAddress::Unix(path) => Some(path.as_path()),
+            ListenAddress::Tcp(_) => None,
+        })
 }
 
 /// Only for a machine on which the agent has run: files for others name other addresses.
 fn missing_addresses(config: &RuntimeConfig) -> Vec<String> {
-    if !config.role.data_dir.as_ref().is_some_and(|data| data.join(IDENTITY_FILE).exists()) {
+    if !config
+        .role
+        .data_dir
+        .as_ref()
+        .is_some_and(|data| data.join(IDENTITY_FILE).exists())
+    {
         return Vec::new();
     }
     let network = &config.network;
     let mut addresses: Vec<IpAddr> = network.dns.iter().map(|address| address.ip()).collect();
     addresses.extend(network.serf_lan.map(|address| address.ip()));
     addresses.extend(config.role.server.then_some(network.bind));
-    addresses.extend(network.http.iter().chain(&network.https).filter_map(crate::listeners::ip));
+    addresses.extend(
+        network
+            .http
+            .iter()
+            .chain(&network.https)
+            .filter_map(crate::listeners::ip),
+    );
     addresses.order();
     addresses.dedup();
     addresses.retain(|address| UdpSocket::bind((*address, 0)).is_err());
-    addresses.iter().map(|address| format!("it has no address {address}")).collect()
+    addresses
+        .iter()
+        .map(|address| format!("it has no address {address}"))
+        .collect()
 }
 
 fn missing_for_sockets(config: &RuntimeConfig) -> Vec<String> {
@@ -186,7 +242,9 @@ fn missing_for_sockets(config: &RuntimeConfig) -> Vec<String> {
     let parents = socket_paths(config).filter_map(Path::parent);
     let parents = parents.filter(|parent| !parent.as_os_str().is_empty() && !parent.exists());
     let parents = parents.map(|parent| format!("the directory {parent:?} of a socket is missing"));
-    let owner = socket_paths(config).next().map(|_| crate::listeners::owner(&network.unix_sockets));
+    let owner = socket_paths(config)
+        .next()
+        .map(|_| crate::listeners::owner(&network.unix_sockets));
     let owner = owner.and_then(Result::err).map(|why| why.to_string());
     parents.chain(owner).collect()
 }

@@ -77,31 +77,57 @@ impl Reloader {
         let (args, running) = (self.args.clone(), self.loaded.clone());
         self.files = FileWatch::start(&self.args, &self.loaded.config).await;
         let read = move || tribune_config::reload(&args, &Machine, &running);
-        let Reloaded { mut loaded, need_restart } = spawn_blocking(read).await??;
+        let Reloaded {
+            mut loaded,
+            need_restart,
+        } = spawn_blocking(read).await??;
         // After a takeover from Consul, these differ from what the files say.
-        loaded.config.role.data_dir.clone_from(&self.loaded.config.role.data_dir);
-        loaded.config.join.label.clone_from(&self.loaded.config.join.label);
+        loaded
+            .config
+            .role
+            .data_dir
+            .clone_from(&self.loaded.config.role.data_dir);
+        loaded
+            .config
+            .join
+            .label
+            .clone_from(&self.loaded.config.join.label);
         let config = &loaded.config;
         let watchings = watches::of(config)?;
         let (api, tls) = (self.handle.api(), self.listeners.prepare(config)?);
         let between_agents = api.security.tls.prepare(config)?;
         let prober = ReloadableProber::prepare(config)?;
         // A load balancer of an earlier reload may be ending.
-        let load_balancers =
-            self.load_balancers.prepare(Owner::Agent(config), ENDING_TIME_OPTIONAL).await?;
+        let load_balancers = self
+            .load_balancers
+            .prepare(Owner::Agent(config), ENDING_TIME_OPTIONAL)
+            .await?;
         local_services::reload(config, &self.local).await?;
         if let Err(error) = api.security.access.reload(config) {
             tracing::error!(%error, "keeping the old tokens: make data_dir writable, then reload");
         }
-        for warning in loaded.warnings.iter().filter(|text| !tribune_config::is_remark(text)) {
+        for warning in loaded
+            .warnings
+            .iter()
+            .filter(|text| !tribune_config::is_remark(text))
+        {
             tracing::warn!("{warning}");
         }
         if !need_restart.is_empty() {
             let keys = need_restart.join(", ");
-            tracing::warn!(keys, "these settings changed and take effect after a restart");
+            tracing::warn!(
+                keys,
+                "these settings changed and take effect after a restart"
+            );
         }
         api.security.tls.replace(between_agents);
-        for keys in api.membership.lan.keys().into_iter().chain(api.membership.wan.keys()) {
+        for keys in api
+            .membership
+            .lan
+            .keys()
+            .into_iter()
+            .chain(api.membership.wan.keys())
+        {
             keys.keyring.send_modify(|keyring| {
                 keyring.verifies_incoming = config.join.verifies_incoming;
                 keyring.verifies_outgoing = config.join.verifies_outgoing;

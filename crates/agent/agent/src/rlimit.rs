@@ -13,10 +13,16 @@ pub fn connections_max() -> usize {
 }
 
 fn connections_within(descriptors: Option<u64>) -> usize {
-    let Some(descriptors) = descriptors else { return CONNECTIONS_MAX };
+    let Some(descriptors) = descriptors else {
+        return CONNECTIONS_MAX;
+    };
     // With a low limit, connections still get half.
-    let left = descriptors.saturating_sub(DESCRIPTORS_KEPT).max(descriptors / 2);
-    usize::try_from(left).unwrap_or(usize::MAX).min(CONNECTIONS_MAX)
+    let left = descriptors
+        .saturating_sub(DESCRIPTORS_KEPT)
+        .max(descriptors / 2);
+    usize::try_from(left)
+        .unwrap_or(usize::MAX)
+        .min(CONNECTIONS_MAX)
 }
 
 /// The number of concurrent probes. With a low limit of files, they fit into the reserve.
@@ -26,8 +32,12 @@ pub fn probes_max() -> ProbesMax {
 
 fn probes_within(descriptors: Option<u64>) -> ProbesMax {
     let most = ProbesMax::DEFAULT;
-    let Some(descriptors) = descriptors else { return most };
-    let share = usize::try_from(descriptors / 16).unwrap_or(usize::MAX).max(PROBES_MIN);
+    let Some(descriptors) = descriptors else {
+        return most;
+    };
+    let share = usize::try_from(descriptors / 16)
+        .unwrap_or(usize::MAX)
+        .max(PROBES_MIN);
     ProbesMax {
         quick: most.quick.min(share),
         slow: most.slow.min(share),
@@ -47,7 +57,14 @@ mod tests {
         assert_eq!(probes_within(None), ProbesMax::DEFAULT);
         assert_eq!(probes_within(Some(65_536)), ProbesMax::DEFAULT);
         let few = probes_within(Some(1024));
-        assert_eq!(few, ProbesMax { quick: 64, slow: 64, programs: 64 });
+        assert_eq!(
+            few,
+            ProbesMax {
+                quick: 64,
+                slow: 64,
+                programs: 64
+            }
+        );
     }
 
     #[test]

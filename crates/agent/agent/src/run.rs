@@ -99,7 +99,9 @@ Start an agent with one of these:
 fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
     let args = tribune_config::parse_agent_args(args)?;
     let mut loaded = tribune_config::load(&args, &Machine)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()?;
     let threads = Threads::start(!loaded.config.network.dns.is_empty())?;
     let data = Data::open(&mut loaded.config, &args.accept_missing)?;
     let data_dir = loaded.config.role.data_dir.clone().unwrap_or_default();
@@ -134,7 +136,12 @@ async fn serve(
     rlimit::raise();
     let _extends = AbortOnDropHandle::new(tokio::spawn(boxed(sd_notify::extend_start())));
     warn_of_settings(&loaded);
-    let _pid = config.role.pid_file.as_deref().map(PidFile::write).transpose()?;
+    let _pid = config
+        .role
+        .pid_file
+        .as_deref()
+        .map(PidFile::write)
+        .transpose()?;
     let mut signals = Signals::listen()?;
     let (hostname, registry) = (Machine.hostname().unwrap_or_default(), Registry::new());
     let telemetry = Telemetry::new(registry.clone(), &config.telemetry, &hostname);
@@ -158,10 +165,22 @@ async fn serve(
     let membership = Membership::new(node_id, pool.clone(), wan_pool.clone());
     let (security, monitoring) = (secure(&config, &pool)?, Monitoring::new(log, telemetry));
     let lifecycle = Lifecycle::new(reload);
-    let parts = AgentParts { membership, security, monitoring, lifecycle, long_work };
-    let (leave, shutdown) = (parts.lifecycle.leave.clone(), parts.lifecycle.ending.clone());
+    let parts = AgentParts {
+        membership,
+        security,
+        monitoring,
+        lifecycle,
+        long_work,
+    };
+    let (leave, shutdown) = (
+        parts.lifecycle.leave.clone(),
+        parts.lifecycle.ending.clone(),
+    );
     let files = FileWatch::start(&args, &config).await;
-    let mut agent = Agent { shutdown, tasks: JoinSet::new() };
+    let mut agent = Agent {
+        shutdown,
+        tasks: JoinSet::new(),
+    };
     let starts = async {
         let dir = data.dir.as_ref();
         let mut participant =
@@ -170,10 +189,16 @@ async fn serve(
         let dns = threads.dns.as_ref().unwrap_or(&threads.long_work).handle();
         if let Some(dir) = dir {
             let ending = agent.shutdown.clone();
-            agent.tasks.spawn(boxed(data_dir::watch(dir.monitor(), config.role.server, ending)));
+            agent.tasks.spawn(boxed(data_dir::watch(
+                dir.monitor(),
+                config.role.server,
+                ending,
+            )));
         }
         let read = (args, loaded, files);
-        let reloader = agent.open(read, parts, &data.identity, &mut participant, dns).await?;
+        let reloader = agent
+            .open(read, parts, &data.identity, &mut participant, dns)
+            .await?;
         Ok::<_, Failure>((participant, reloader))
     };
     let (mut participant, mut reloader) = tokio::select! {
@@ -205,13 +230,19 @@ async fn serve(
 
 /// Reads the tokens and certificates, opens the audit log, and says what is left open.
 fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
-    let (access, tls) = (AgentAccess::open(config)?.into(), Arc::new(AgentTls::default()));
+    let (access, tls) = (
+        AgentAccess::open(config)?.into(),
+        Arc::new(AgentTls::default()),
+    );
     tls.replace(tls.prepare(config)?);
     let audit = AuditLog::open(&config.audit)?.into();
     let open = tribune_config::open_parts(config, pool.has_key()).join(", ");
     if !open.is_empty() {
-        let remedy =
-            if config.security.is_hardened { "" } else { ". The flag -hardened closes these" };
+        let remedy = if config.security.is_hardened {
+            ""
+        } else {
+            ". The flag -hardened closes these"
+        };
         tracing::info!("this agent is open to: {open}{remedy}");
     }
     Ok(Security { access, tls, audit })
@@ -239,7 +270,10 @@ fn warn_of_settings(loaded: &Loaded) {
         }
     }
     if !loaded.unused.is_empty() {
-        tracing::warn!(keys = loaded.unused.join(", "), "settings have no effect in this release");
+        tracing::warn!(
+            keys = loaded.unused.join(", "),
+            "settings have no effect in this release"
+        );
     }
 }
 
@@ -290,11 +324,23 @@ impl Agent {
         parts.membership.federation = Some(federation.clone());
         let prober = Arc::new(ReloadableProber::new(&config)?);
         let (tokens, name_holder) = (access.tokens.subscribe(), pool.name_holder());
-        let of_catalog = (cluster.clone(), CatalogAccess { tokens, name_holder });
+        let of_catalog = (
+            cluster.clone(),
+            CatalogAccess {
+                tokens,
+                name_holder,
+            },
+        );
         let checks = prober.clone();
         let local = local_services::start(&config, identity, of_catalog, checks, shutdown, tasks)?;
         let own_tls = parts.security.tls.clone();
-        let api = Api::new(ROUTES, config.clone(), cluster.clone(), Some(local.clone()), parts);
+        let api = Api::new(
+            ROUTES,
+            config.clone(),
+            cluster.clone(),
+            Some(local.clone()),
+            parts,
+        );
         tasks.spawn(boxed(event::receive(api.clone(), shutdown.clone())));
         let handle = Arc::new(ApiHandle::new(api));
         spawn_until(shutdown, tasks, handle.clone().serve_relayed());
@@ -306,12 +352,28 @@ impl Agent {
         let (reports, node) = (handle.api().reports.clone(), config.node.name.clone());
         let reporting = sync::send::run(reports, node, access.clone(), cluster.clone());
         spawn_until(shutdown, tasks, reporting);
-        spawn_until(shutdown, tasks, mesh::restore_roster(handle.api(), local.clone()).await);
+        spawn_until(
+            shutdown,
+            tasks,
+            mesh::restore_roster(handle.api(), local.clone()).await,
+        );
         spawn_until(shutdown, tasks, mesh::announce_envoy(handle.api()));
-        spawn_until(shutdown, tasks, local_services::cut_off::announce(handle.api()));
-        spawn_until(shutdown, tasks, announce_silent_proxies(handle.api(), local.clone()));
+        spawn_until(
+            shutdown,
+            tasks,
+            local_services::cut_off::announce(handle.api()),
+        );
+        spawn_until(
+            shutdown,
+            tasks,
+            announce_silent_proxies(handle.api(), local.clone()),
+        );
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
-        spawn_until(shutdown, tasks, expiry::warn(own_tls.clone(), announce_expiry(pool.clone())));
+        spawn_until(
+            shutdown,
+            tasks,
+            expiry::warn(own_tls.clone(), announce_expiry(pool.clone())),
+        );
         gauges::register(&registry, config.clone(), cluster.clone(), pool, own_tls);
         if config.security.runs_sidecars {
             tasks.spawn(boxed(mesh::run_sidecars(handle.api(), local.clone())));
@@ -330,7 +392,9 @@ impl Agent {
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
         watches.replace(watches::of(&config)?).await;
         let mut load_balancers = LoadBalancers::of_agent(handle.clone());
-        let prepared = load_balancers.prepare(Owner::Agent(&config), ENDING_TIME_MAX).await?;
+        let prepared = load_balancers
+            .prepare(Owner::Agent(&config), ENDING_TIME_MAX)
+            .await?;
         load_balancers.replace(prepared)?;
         listeners.open_grpc(&handle, &mut self.tasks).await;
         Ok(Reloader {
@@ -364,7 +428,12 @@ impl Agent {
             tokio::join!(lan.leave(), wan.leave());
         }
         let audit = reloader.handle.api().security.audit.clone();
-        let Reloader { mut watches, listeners, load_balancers, .. } = reloader;
+        let Reloader {
+            mut watches,
+            listeners,
+            load_balancers,
+            ..
+        } = reloader;
         watches.replace(Vec::new()).await;
         load_balancers.stop().await;
         participant.hand_over().await;
@@ -413,19 +482,39 @@ fn run_on_server(
     let (config, access) = (api.config.clone(), api.security.access.clone());
     let deletion = tribune_auth::initial_file::delete_when_stored(view_of(&server), config, access);
     spawn_until(shutdown, tasks, deletion);
-    spawn_until(shutdown, tasks, crate::copies::run(server.clone(), handle.clone()));
+    spawn_until(
+        shutdown,
+        tasks,
+        crate::copies::run(server.clone(), handle.clone()),
+    );
     if api.config.security.connect_enabled {
         spawn_until(shutdown, tasks, roots::run(server.clone()));
     }
-    spawn_until(shutdown, tasks, bootstrap_entries::run(server.clone(), handle.clone()));
-    spawn_until(shutdown, tasks, tribune_auth::vault_warning::warn_of_history(view_of(&server)));
+    spawn_until(
+        shutdown,
+        tasks,
+        bootstrap_entries::run(server.clone(), handle.clone()),
+    );
+    spawn_until(
+        shutdown,
+        tasks,
+        tribune_auth::vault_warning::warn_of_history(view_of(&server)),
+    );
     if api.security.audit.is_on() {
         spawn_until(shutdown, tasks, audit_session_ends(api.clone()));
     }
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
-    spawn_until(shutdown, tasks, sampling::run(server.clone(), registry.clone(), data_dir.clone()));
+    spawn_until(
+        shutdown,
+        tasks,
+        sampling::run(server.clone(), registry.clone(), data_dir.clone()),
+    );
     if let Some(path) = data_dir {
-        tasks.spawn(boxed(data_dir::mark_log(server.clone(), path, shutdown.clone())));
+        tasks.spawn(boxed(data_dir::mark_log(
+            server.clone(),
+            path,
+            shutdown.clone(),
+        )));
     }
 
     gauges::register_state(registry, api.config.clone(), move || server.view());
@@ -461,7 +550,10 @@ fn banner(config: &RuntimeConfig, identity: &Identity) {
     println!("            Node ID: '{}'", identity.node_id);
     println!("          Node name: '{}'", config.node.name);
     println!("         Datacenter: '{}'", config.node.datacenter);
-    println!("             Server: {} (dev: {})", config.role.server, config.dev);
+    println!(
+        "             Server: {} (dev: {})",
+        config.role.server, config.dev
+    );
     println!("               HTTP: {}", addresses(&config.network.http));
     if !config.network.https.is_empty() {
         println!("              HTTPS: {}", addresses(&config.network.https));

@@ -32,21 +32,31 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
     let (mut term, mut applied, mut began) = (server.status().term, 0, Instant::now());
     while intervals.changed().await.is_ok() {
         let path = data_dir.clone();
-        let disk =
-            spawn_blocking(move || tribune_os::machine::disk(&path?).ok()).await.ok().flatten();
+        let disk = spawn_blocking(move || tribune_os::machine::disk(&path?).ok())
+            .await
+            .ok()
+            .flatten();
         if let Some(disk) = &disk {
             let gauge = || registry.gauge("server.disk.used_percent", Vec::new());
             disk_gauge.get_or_insert_with(gauge).set(disk.used_percent);
         }
         let (status, commits) = (server.status(), registry.last_interval("raft.commitTime"));
         // The entries with which a server catches up after its start are not new writes.
-        let writes = if applied == 0 { 0 } else { status.applied.saturating_sub(applied) };
+        let writes = if applied == 0 {
+            0
+        } else {
+            status.applied.saturating_sub(applied)
+        };
         let seconds = began.elapsed().as_secs_f64().max(1.0);
         trends_of(server).record_cluster(ClusterPoint {
             time: unix_time().as_secs(),
             writes_per_second: rounded(count_as_f64(writes) / seconds),
             commit_ms: (commits.count > 0).then(|| rounded(commits.mean())),
-            elections: if applied == 0 { 0 } else { status.term.saturating_sub(term) },
+            elections: if applied == 0 {
+                0
+            } else {
+                status.term.saturating_sub(term)
+            },
             has_leader: status.leader.is_some(),
             disk_used_percent: disk.map(|disk| rounded(disk.used_percent)),
         });
@@ -77,15 +87,21 @@ async fn sample_autopilot(server: &Server, registry: &Registry) {
     loop {
         let mut members = Vec::new();
         if server.contact().known_leader
-            && let Ok(SignalOutcome::Members(all)) =
-                server.signal(Signal::Members { is_stale: false }, Caller::Server).await
+            && let Ok(SignalOutcome::Members(all)) = server
+                .signal(Signal::Members { is_stale: false }, Caller::Server)
+                .await
         {
             members = all;
         }
         let is_healthy = !members.is_empty() && members.iter().all(|it| it.stable_ms.is_some());
         healthy.set(is_healthy.into());
         tolerance.set(count_as_f64(failure_tolerance(&members)));
-        sleep(if is_healthy { INTERVAL } else { UNHEALTHY_INTERVAL }).await;
+        sleep(if is_healthy {
+            INTERVAL
+        } else {
+            UNHEALTHY_INTERVAL
+        })
+        .await;
     }
 }
 

@@ -55,7 +55,9 @@ pub fn stopping() {
 }
 
 fn notify(state: &str) {
-    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
+    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
+        return;
+    };
     if let Err(error) = send(&path, state) {
         tracing::debug!(%error, state, "cannot notify systemd");
     }
@@ -64,7 +66,10 @@ fn notify(state: &str) {
 /// Reports that a reload begins. [`reloaded`] must follow.
 pub fn reloading() {
     if IS_READY.load(Relaxed) {
-        notify(&format!("RELOADING=1\nMONOTONIC_USEC={}", monotonic_micros()));
+        notify(&format!(
+            "RELOADING=1\nMONOTONIC_USEC={}",
+            monotonic_micros()
+        ));
     }
 }
 
@@ -95,10 +100,17 @@ mod tests {
     async fn a_long_start_gets_more_time_again_and_again() {
         let states = RefCell::new(Vec::new());
         let extends = extend(|state| states.borrow_mut().push(state.to_owned()));
-        assert!(timeout(Duration::from_secs(3600), extends).await.is_err(), "it is not ready");
+        assert!(
+            timeout(Duration::from_secs(3600), extends).await.is_err(),
+            "it is not ready"
+        );
         let states = states.into_inner();
         // Each notice comes long before the time of the one before is over.
         assert!(states.len() > 120, "{}", states.len());
-        assert!(states.iter().all(|state| state == "EXTEND_TIMEOUT_USEC=60000000"));
+        assert!(
+            states
+                .iter()
+                .all(|state| state == "EXTEND_TIMEOUT_USEC=60000000")
+        );
     }
 }

@@ -111,7 +111,10 @@ mod tests {
             .join(format!("tribune-pid-{}", std::process::id()))
             .join("agent.pid");
         let file = PidFile::write(&path).unwrap();
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), std::process::id().to_string());
+        assert_eq!(
+            std::fs::read_to_string(&path).unwrap(),
+            std::process::id().to_string()
+        );
         drop(file);
         assert!(!path.exists());
         std::fs::remove_dir(path.parent().unwrap()).unwrap();

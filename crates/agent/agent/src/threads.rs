@@ -29,7 +29,12 @@ impl Threads {
         let mut long_work = Builder::new_multi_thread();
         Ok(Threads {
             dns: has_dns
-                .then(|| dns.worker_threads(1).thread_name("dns").enable_all().build())
+                .then(|| {
+                    dns.worker_threads(1)
+                        .thread_name("dns")
+                        .enable_all()
+                        .build()
+                })
                 .transpose()?,
             long_work: long_work
                 .worker_threads(cores.max(LONG_WORK_THREADS_MIN))

@@ -91,16 +91,26 @@ enum BackupPart {
 impl Comparison {
     pub fn add(&mut self, side: Side, row: &Row) {
         let new_part = marks_part(row).filter(|part| !self.saved_parts.contains(part));
-        self.saved_parts.extend(new_part.filter(|_| side == Side::File));
+        self.saved_parts
+            .extend(new_part.filter(|_| side == Side::File));
         let data = |kind, name: &str| ItemName::new(kind, name, BackupPart::Data);
         let name = match row {
             Row::Key(key) => {
-                let name = ItemName { name: key.key().into(), ..data("key", "") };
+                let name = ItemName {
+                    name: key.key().into(),
+                    ..data("key", "")
+                };
                 return self.put(side, name, (key.value(), key.flags(), key.session()));
             }
             Row::Prepared(query) => {
-                let name =
-                    data("query", if query.name.is_empty() { &query.id } else { &query.name });
+                let name = data(
+                    "query",
+                    if query.name.is_empty() {
+                        &query.id
+                    } else {
+                        &query.name
+                    },
+                );
                 return self.put(side, name, (content(row), query.token.expose()));
             }
             Row::CaRoot(root) => {
@@ -131,7 +141,13 @@ impl Comparison {
 
     /// By kind and name.
     pub fn differences(self) -> impl Iterator<Item = Difference> {
-        let Comparison { hashes, mut values, saved_parts, lasting, .. } = self;
+        let Comparison {
+            hashes,
+            mut values,
+            saved_parts,
+            lasting,
+            ..
+        } = self;
         hashes.into_iter().filter_map(move |(item, hashes)| {
             let change = match hashes {
                 [saved, live] if saved == live => return None,
@@ -154,7 +170,10 @@ impl Comparison {
     /// Rows with the same name, such as the roots of the CA, count together.
     fn put(&mut self, side: Side, name: ItemName, content: impl Hash) {
         let sum = side.of(self.hashes.entry(name).or_default());
-        *sum = Some(sum.unwrap_or_default().wrapping_add(self.hasher.hash_one(content)));
+        *sum = Some(
+            sum.unwrap_or_default()
+                .wrapping_add(self.hasher.hash_one(content)),
+        );
     }
 
     fn put_shown(&mut self, side: Side, name: ItemName, content: impl Hash, shown: String) {
@@ -166,8 +185,15 @@ impl Comparison {
         if entry.kind != kind::INTENTIONS {
             return;
         }
-        for Intention { source, needs_jwt, .. } in Intention::all(std::slice::from_ref(entry)) {
-            let peer = if source.peer.is_empty() { "" } else { " of the peer " };
+        for Intention {
+            source, needs_jwt, ..
+        } in Intention::all(std::slice::from_ref(entry))
+        {
+            let peer = if source.peer.is_empty() {
+                ""
+            } else {
+                " of the peer "
+            };
             let name = format!("{}{peer}{} => {}", source.name, source.peer, entry.name);
             let shown = match source.permissions.len() {
                 _ if needs_jwt => "needs a JWT".to_owned(),
@@ -187,32 +213,54 @@ impl Comparison {
 
     fn add_ca_settings(&mut self, side: Side, ca: &MeshCa) {
         let name = |what: &str| ItemName::new("setting", &format!("CA {what}"), BackupPart::Ca);
-        let config = ca.config.as_ref().and_then(|json| serde_json::from_str(json.expose()).ok());
+        let config = ca
+            .config
+            .as_ref()
+            .and_then(|json| serde_json::from_str(json.expose()).ok());
         let config: RawConfig = config.unwrap_or_default();
-        for (key, value) in config.iter().filter(|(_, value)| !value.is_null() && *value != "") {
-            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            match PUBLIC_CA_SETTINGS.iter().find(|public| is_same_field(public, key)) {
+        for (key, value) in config
+            .iter()
+            .filter(|(_, value)| !value.is_null() && *value != "")
+        {
+            let text = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
+            match PUBLIC_CA_SETTINGS
+                .iter()
+                .find(|public| is_same_field(public, key))
+            {
                 Some(public) => self.put_shown(side, name(public), text.clone(), text),
                 None => self.put(side, name(key), text),
             }
         }
         let Some(primary) = &ca.primary else { return };
         for root in &primary.roots {
-            self.put(side, name("roots of the primary"), (&root.root_cert, root.active));
+            self.put(
+                side,
+                name("roots of the primary"),
+                (&root.root_cert, root.active),
+            );
         }
     }
 
     fn add_history_limits(&mut self, side: Side, row: &HistoryRow) {
-        let HistoryRow::Rule(Rule { prefix, limits, .. }) = row else { return };
+        let HistoryRow::Rule(Rule { prefix, limits, .. }) = row else {
+            return;
+        };
         let name = match prefix.to_string() {
             // Every cluster begins with this rule.
             all if all.is_empty() && *limits == Limits::default() => return,
             all if all.is_empty() => "history limits".to_owned(),
             prefix => format!("history limits of {prefix}"),
         };
-        let Limits { changes, age_ms, bytes } = *limits;
+        let Limits {
+            changes,
+            age_ms,
+            bytes,
+        } = *limits;
         let name = ItemName::new("setting", &name, BackupPart::History);
-        self.lasting.extend((side == Side::Cluster && changes == 0).then(|| name.clone()));
+        self.lasting
+            .extend((side == Side::Cluster && changes == 0).then(|| name.clone()));
         self.put(side, name, (changes, age_ms, bytes));
     }
 }
@@ -242,7 +290,11 @@ impl fmt::Display for Difference {
 
 impl ItemName {
     fn new(kind: &'static str, name: &str, part: BackupPart) -> ItemName {
-        ItemName { kind, name: name.as_bytes().into(), part }
+        ItemName {
+            kind,
+            name: name.as_bytes().into(),
+            part,
+        }
     }
 }
 

@@ -58,7 +58,12 @@ impl<W: Write> ArchiveWriter<W> {
         sum.add(text.as_bytes());
         put_file(&mut out, META, text.as_bytes())?;
         put_header(&mut out, STATE, meta.size)?;
-        Ok(ArchiveWriter { out, size: meta.size, meta: sum, state: Checksum::new() })
+        Ok(ArchiveWriter {
+            out,
+            size: meta.size,
+            meta: sum,
+            state: Checksum::new(),
+        })
     }
 
     /// Where the archive goes.
@@ -73,10 +78,16 @@ impl<W: Write> ArchiveWriter<W> {
     pub fn finish(mut self) -> io::Result<W> {
         let (have, want) = (self.state.bytes, self.size);
         if have != want {
-            return Err(invalid(format!("only {have} of {want} bytes of the state have arrived")));
+            return Err(invalid(format!(
+                "only {have} of {want} bytes of the state have arrived"
+            )));
         }
         put_padding(&mut self.out, self.size)?;
-        let sums = format!("{}  {META}\n{}  {STATE}\n", self.meta.hex(), self.state.hex());
+        let sums = format!(
+            "{}  {META}\n{}  {STATE}\n",
+            self.meta.hex(),
+            self.state.hex()
+        );
         put_file(&mut self.out, SUMS, sums.as_bytes())?;
         io::copy(&mut io::repeat(0).take(2 * BLOCK_BYTES), &mut self.out)?;
         self.out.finish()
@@ -111,7 +122,11 @@ fn put_header(out: &mut dyn Write, name: &str, size: u64) -> io::Result<()> {
 }
 
 fn put_padding(out: &mut dyn Write, size: u64) -> io::Result<()> {
-    io::copy(&mut io::repeat(0).take(size.next_multiple_of(BLOCK_BYTES) - size), out).map(drop)
+    io::copy(
+        &mut io::repeat(0).take(size.next_multiple_of(BLOCK_BYTES) - size),
+        out,
+    )
+    .map(drop)
 }
 
 type StateReader<'a> = dyn FnMut(&mut dyn BufRead) -> io::Result<()> + 'a;
@@ -122,7 +137,11 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
     input.take(2).read_to_end(&mut start)?;
     if start != [0x1f, 0x8b] {
         // Source: transcripts/status/basic.txt.
-        let why = if start.is_empty() { "it is empty" } else { "gzip: invalid header" };
+        let why = if start.is_empty() {
+            "it is empty"
+        } else {
+            "gzip: invalid header"
+        };
         return Err(invalid(format!("failed to decompress snapshot: {why}")));
     }
     let mut archive = tar::Archive::new(Gzip(MultiGzDecoder::new(start.chain(input))));
@@ -146,12 +165,17 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
         io::copy(&mut file, &mut io::sink())?;
         let Summed(_, sum) = file.into_inner();
         if sum.bytes != size {
-            return Err(invalid(format!("the snapshot ends in the middle of {name}")));
+            return Err(invalid(format!(
+                "the snapshot ends in the middle of {name}"
+            )));
         }
         files.insert(name, sum);
     }
     // The checksum of the compression is at the very end.
-    let rest = io::copy(&mut archive.into_inner().take(SMALL_BYTES_MAX), &mut io::sink())?;
+    let rest = io::copy(
+        &mut archive.into_inner().take(SMALL_BYTES_MAX),
+        &mut io::sink(),
+    )?;
     if rest == SMALL_BYTES_MAX {
         return Err(invalid("the snapshot has extra data after its last file"));
     }
@@ -163,12 +187,21 @@ fn checked_name(entry: &tar::Entry<'_, impl Read>) -> io::Result<&'static str> {
     let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
     let name = [META, STATE, SUMS].into_iter().find(|name| *name == path);
     let name = name.ok_or_else(|| invalid(format!("unexpected file {path:?} in snapshot")))?;
-    let limit = if name == STATE { RESTORE_BYTES_MAX } else { SMALL_BYTES_MAX };
+    let limit = if name == STATE {
+        RESTORE_BYTES_MAX
+    } else {
+        SMALL_BYTES_MAX
+    };
     if !entry.header().entry_type().is_file() {
-        return Err(invalid(format!("{name} in the snapshot is not a regular file")));
+        return Err(invalid(format!(
+            "{name} in the snapshot is not a regular file"
+        )));
     }
     if entry.size() > limit {
-        return Err(invalid(format!("{name} has {} bytes, the limit is {limit}", entry.size())));
+        return Err(invalid(format!(
+            "{name} has {} bytes, the limit is {limit}",
+            entry.size()
+        )));
     }
     Ok(name)
 }
@@ -177,25 +210,38 @@ fn read_meta(file: &mut dyn Read) -> io::Result<Meta> {
     let meta: Meta = serde_json::from_reader(file)
         .map_err(|error| invalid(format!("cannot read {META} of the snapshot: {error}")))?;
     if meta.version > consul::VERSION && meta.version != VERSION {
-        return Err(invalid(format!("unsupported snapshot version {}", meta.version)));
+        return Err(invalid(format!(
+            "unsupported snapshot version {}",
+            meta.version
+        )));
     }
     if meta.index > INDEX_MAX {
-        return Err(invalid(format!("the index of the snapshot is above {INDEX_MAX}")));
+        return Err(invalid(format!(
+            "the index of the snapshot is above {INDEX_MAX}"
+        )));
     }
     Ok(meta)
 }
 
 fn check_files(meta: &Meta, listed: &str, files: &HashMap<&str, Checksum>) -> io::Result<()> {
-    let file = |name| files.get(name).ok_or_else(|| invalid(format!("the snapshot lacks {name}")));
+    let file = |name| {
+        files
+            .get(name)
+            .ok_or_else(|| invalid(format!("the snapshot lacks {name}")))
+    };
     file(SUMS)?;
     for name in [META, STATE] {
         let wanted = format!("{}  {name}", file(name)?.hex());
         if !listed.lines().any(|line| line == wanted) {
-            return Err(invalid(format!("the checksum of {name} in {SUMS} is wrong or missing")));
+            return Err(invalid(format!(
+                "the checksum of {name} in {SUMS} is wrong or missing"
+            )));
         }
     }
     if listed.lines().count() != 2 {
-        return Err(invalid(format!("{SUMS} has a line that is not a checksum of its two files")));
+        return Err(invalid(format!(
+            "{SUMS} has a line that is not a checksum of its two files"
+        )));
     }
     let size = file(STATE)?.bytes;
     if size != meta.size {
@@ -215,7 +261,10 @@ struct Checksum {
 
 impl Checksum {
     fn new() -> Checksum {
-        Checksum { hash: Context::new(&SHA256), bytes: 0 }
+        Checksum {
+            hash: Context::new(&SHA256),
+            bytes: 0,
+        }
     }
 
     fn add(&mut self, bytes: &[u8]) {
@@ -224,7 +273,13 @@ impl Checksum {
     }
 
     fn hex(&self) -> String {
-        self.hash.clone().finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+        self.hash
+            .clone()
+            .finish()
+            .as_ref()
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect()
     }
 }
 

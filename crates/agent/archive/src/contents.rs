@@ -50,7 +50,14 @@ impl Contents {
     }
 
     pub(crate) fn count_left_out(&mut self, what: &str, why: &str) {
-        let first = || LeftOut { count: 0, reason: why.to_owned() };
-        self.report.left_out.entry(what.to_owned()).or_insert_with(first).count += 1;
+        let first = || LeftOut {
+            count: 0,
+            reason: why.to_owned(),
+        };
+        self.report
+            .left_out
+            .entry(what.to_owned())
+            .or_insert_with(first)
+            .count += 1;
     }
 }

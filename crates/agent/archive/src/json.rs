@@ -42,34 +42,49 @@ pub fn to_json(row: &Row) -> Value {
         Row::Acl(row) => {
             let mut shown = Value::from(&**row);
             for secret in ["SecretID", "Config"] {
-                shown.get_mut(secret).into_iter().for_each(|value| *value = HIDDEN.into());
+                shown
+                    .get_mut(secret)
+                    .into_iter()
+                    .for_each(|value| *value = HIDDEN.into());
             }
             shown
         }
         Row::Prepared(row) => {
             let token = if row.token.is_empty() { "" } else { HIDDEN };
-            json!(PreparedQuery { token: token.into(), ..row.query() })
+            json!(PreparedQuery {
+                token: token.into(),
+                ..row.query()
+            })
         }
         Row::AclBootstrap(index) => json!({ "ACLBootstrap": index }),
         Row::CaRoot(root) => json!({ "ID": root.id, "RootCert": root.root_cert }),
         Row::Entry(row) => {
             let mut shown = json!(tribune_mesh_model::entry::shown(row));
-            shown.get_mut("PrivateKey").into_iter().for_each(|key| *key = HIDDEN.into());
+            shown
+                .get_mut("PrivateKey")
+                .into_iter()
+                .for_each(|key| *key = HIDDEN.into());
             shown
         }
         Row::MeshCa(_) => json!({ "Provider": "consul", "Config": HIDDEN }),
         Row::History(row) => history(row),
         Row::Lineage(row) => json!(row),
         Row::Autopilot(row) => autopilot(row),
-        Row::FeatureGates(row) => {
-            row.gates.iter().map(|(name, gate)| (name.as_str(), gate.is_enabled)).collect()
-        }
+        Row::FeatureGates(row) => row
+            .gates
+            .iter()
+            .map(|(name, gate)| (name.as_str(), gate.is_enabled))
+            .collect(),
     }
 }
 
 fn history(row: &HistoryRow) -> Value {
     match row {
-        HistoryRow::Rule(Rule { prefix, limits, floor }) => json!({
+        HistoryRow::Rule(Rule {
+            prefix,
+            limits,
+            floor,
+        }) => json!({
             "Prefix": prefix.to_string(),
             "History": limits.changes,
             "AgeMs": limits.age_ms,
@@ -112,7 +127,13 @@ fn session(row: &SessionRow) -> Value {
     })
 }
 
-fn autopilot(AutopilotRow { settings, create_index, modify_index }: &AutopilotRow) -> Value {
+fn autopilot(
+    AutopilotRow {
+        settings,
+        create_index,
+        modify_index,
+    }: &AutopilotRow,
+) -> Value {
     let nanos = |time: std::time::Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     json!({
         "CleanupDeadServers": settings.cleanup_dead_servers,

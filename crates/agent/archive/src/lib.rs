@@ -47,7 +47,11 @@ const MAGIC: &[u8] = b"TRIBUNE\n";
 /// # Errors
 /// If the archive would exceed the limits for a restore, or writing to `out` fails.
 pub fn begin<W: Write>(out: W, meta: Meta) -> io::Result<ArchiveWriter<W>> {
-    let meta = Meta { version: VERSION, size: meta.size + MAGIC.len() as u64, ..meta };
+    let meta = Meta {
+        version: VERSION,
+        size: meta.size + MAGIC.len() as u64,
+        ..meta
+    };
     let mut writer = ArchiveWriter::new(out, &meta)?;
     writer.write_all(MAGIC)?;
     Ok(writer)

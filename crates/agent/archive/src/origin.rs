@@ -56,14 +56,24 @@ mod tests {
         for (nodes, expected) in [
             (&[("server", "West")][..], Some("west")),
             (&[("server", "east"), ("a", "west"), ("b", "west")], None),
-            (&[("a", "east"), ("b", "east"), ("server", "west")], Some("west")),
+            (
+                &[("a", "east"), ("b", "east"), ("server", "west")],
+                Some("west"),
+            ),
             (&[("a", "east"), ("b", "west"), ("c", "west")], None),
-            (&[("a", "north"), ("b", "north"), ("c", "west")], Some("north")),
+            (
+                &[("a", "north"), ("b", "north"), ("c", "west")],
+                Some("north"),
+            ),
             (&[("server", "")], None),
         ] {
             let mut origin = Origin::default();
             let (node, service) = ("server".into(), SERVER_SERVICE.into());
-            origin.add(&Row::Service(Arc::new(ServiceRow { node, service, ..Default::default() })));
+            origin.add(&Row::Service(Arc::new(ServiceRow {
+                node,
+                service,
+                ..Default::default()
+            })));
             for (node, datacenter) in nodes {
                 let (node, datacenter) = ((*node).into(), (*datacenter).to_owned());
                 origin.add(&Row::Node(Arc::new(NodeRow {

@@ -27,7 +27,14 @@ const NODE_TOKEN_FILE: &str = "node-token";
 pub struct TokenKind(&'static str);
 
 pub(crate) const FILES: &str = "config_file_service_registration";
-const KINDS: [&str; 6] = ["default", "agent", FILES, "dns", "agent_recovery", "replication"];
+const KINDS: [&str; 6] = [
+    "default",
+    "agent",
+    FILES,
+    "dns",
+    "agent_recovery",
+    "replication",
+];
 
 impl TokenKind {
     pub fn parse(name: &str) -> Option<TokenKind> {
@@ -76,11 +83,16 @@ impl AgentAccess {
             initial_management: configured(config, "initial_management").expose().into(),
             initial_rows: crate::initial_file::read(config)?,
         }));
-        let folder =
-            config.role.data_dir.as_ref().filter(|_| security.acl_token_persistence && !config.dev);
+        let folder = config
+            .role
+            .data_dir
+            .as_ref()
+            .filter(|_| security.acl_token_persistence && !config.dev);
         let file = folder.map(|folder| folder.join(TOKENS_FILE));
-        let secrets =
-            Mutex::new((Secrets::new(), file.as_deref().map_or(Ok(Secrets::new()), read)?));
+        let secrets = Mutex::new((
+            Secrets::new(),
+            file.as_deref().map_or(Ok(Secrets::new()), read)?,
+        ));
         let access = AgentAccess {
             resolver,
             is_server: config.role.server,
@@ -123,7 +135,12 @@ impl AgentAccess {
         if let Some(file) = self.file.as_ref().filter(|_| of_api != secrets.1) {
             write(file, &of_api)?;
         }
-        let secret = |kind| of_api.get(kind).or(of_config.get(kind)).map_or("", Credential::expose);
+        let secret = |kind| {
+            of_api
+                .get(kind)
+                .or(of_config.get(kind))
+                .map_or("", Credential::expose)
+        };
         let [default, agent, files, dns, recovery, replication] =
             KINDS.map(secret).map(Caller::from);
         // A server holds all data anyway, so it needs no token for its own node.
@@ -132,9 +149,21 @@ impl AgentAccess {
         } else {
             agent.or(&self.node_token)
         };
-        let dns = if default.is_anonymous() { dns.or(&self.node_token) } else { dns };
-        let new = AgentTokens { default, agent, files, dns, recovery, replication };
-        self.tokens.send_if_modified(|tokens| std::mem::replace(tokens, new.clone()) != new);
+        let dns = if default.is_anonymous() {
+            dns.or(&self.node_token)
+        } else {
+            dns
+        };
+        let new = AgentTokens {
+            default,
+            agent,
+            files,
+            dns,
+            recovery,
+            replication,
+        };
+        self.tokens
+            .send_if_modified(|tokens| std::mem::replace(tokens, new.clone()) != new);
         *secrets = (of_config, of_api);
         Ok(())
     }
@@ -159,10 +188,18 @@ impl AgentAccess {
             && !caller.is_anonymous()
             && *caller == self.tokens.borrow().recovery;
         has_it.then(|| {
-            let (accessor, policies) =
-                (format!("agent-recovery:{node}"), vec![templates::recovery(node)]);
-            self.resolver
-                .compile(caller, TokenRules { accessor, policies, ..TokenRules::none(false) })
+            let (accessor, policies) = (
+                format!("agent-recovery:{node}"),
+                vec![templates::recovery(node)],
+            );
+            self.resolver.compile(
+                caller,
+                TokenRules {
+                    accessor,
+                    policies,
+                    ..TokenRules::none(false)
+                },
+            )
         })
     }
 
@@ -175,7 +212,10 @@ impl AgentAccess {
             "async-cache" => DownPolicy::AsyncCache,
             _ => DownPolicy::ExtendCache,
         };
-        let ttl = security.acl_token_ttl.min(security.acl_policy_ttl).min(security.acl_role_ttl);
+        let ttl = security
+            .acl_token_ttl
+            .min(security.acl_policy_ttl)
+            .min(security.acl_role_ttl);
         RightsCache::new(self.resolver.clone(), ttl, down_policy)
     }
 }
@@ -191,13 +231,24 @@ pub fn new_id() -> String {
 }
 
 fn configured(config: &RuntimeConfig, kind: &str) -> Credential {
-    config.settings.get::<String>(&format!("acl.tokens.{kind}")).as_str().into()
+    config
+        .settings
+        .get::<String>(&format!("acl.tokens.{kind}"))
+        .as_str()
+        .into()
 }
 
 /// It is on the disk before any server learns it, so that no crash can lose it.
 fn node_token(config: &RuntimeConfig) -> io::Result<Caller> {
-    let may_add_node = !config.settings.get::<String>("auto_encrypt.token").is_empty();
-    let folder = config.role.data_dir.as_ref().filter(|_| may_add_node && has_auto_encrypt(config));
+    let may_add_node = !config
+        .settings
+        .get::<String>("auto_encrypt.token")
+        .is_empty();
+    let folder = config
+        .role
+        .data_dir
+        .as_ref()
+        .filter(|_| may_add_node && has_auto_encrypt(config));
     let Some(file) = folder.map(|folder| folder.join(NODE_TOKEN_FILE)) else {
         return Ok(Caller::Anonymous);
     };
@@ -211,13 +262,21 @@ fn node_token(config: &RuntimeConfig) -> io::Result<Caller> {
 
 /// The text of a file with secrets; none if it does not exist.
 pub(crate) fn read_text(file: &Path) -> io::Result<Option<String>> {
-    let Some(bytes) = private_file::read(file)? else { return Ok(None) };
-    Ok(Some(tribune_api::text::read(&bytes).map_err(io::Error::other)?.to_string()))
+    let Some(bytes) = private_file::read(file)? else {
+        return Ok(None);
+    };
+    Ok(Some(
+        tribune_api::text::read(&bytes)
+            .map_err(io::Error::other)?
+            .to_string(),
+    ))
 }
 
 /// Writes the secrets in the order of their kinds.
 fn write(file: &Path, secrets: &Secrets) -> io::Result<()> {
-    let texts = secrets.iter().map(|(kind, secret)| (kind.clone(), secret.expose().to_owned()));
+    let texts = secrets
+        .iter()
+        .map(|(kind, secret)| (kind.clone(), secret.expose().to_owned()));
     private_file::write(file, &serde_json::to_vec(&texts.collect_map())?)
 }
 

@@ -30,8 +30,14 @@ struct InitialFile {
 /// # Errors
 /// If it cannot be read or is damaged. The text has no token.
 pub(super) fn read(config: &RuntimeConfig) -> io::Result<Vec<AclRow>> {
-    let file = config.security.acl_initial_file.as_ref().filter(|_| config.role.server);
-    let Some(file) = file else { return Ok(Vec::new()) };
+    let file = config
+        .security
+        .acl_initial_file
+        .as_ref()
+        .filter(|_| config.role.server);
+    let Some(file) = file else {
+        return Ok(Vec::new());
+    };
     let damaged = || io::Error::other("it is damaged: expected JSON with Policies and Tokens");
     let parsed = |text: String| parse(&text).ok_or_else(damaged);
     read_text(file)
@@ -44,13 +50,24 @@ pub(super) fn read(config: &RuntimeConfig) -> io::Result<Vec<AclRow>> {
 /// # Errors
 /// If the agent would refuse its content.
 pub fn try_initial_file(config: &RuntimeConfig) -> io::Result<()> {
-    let is_here = config.security.acl_initial_file.iter().any(|it| std::fs::File::open(it).is_ok());
-    if is_here { read(config).map(drop) } else { Ok(()) }
+    let is_here = config
+        .security
+        .acl_initial_file
+        .iter()
+        .any(|it| std::fs::File::open(it).is_ok());
+    if is_here {
+        read(config).map(drop)
+    } else {
+        Ok(())
+    }
 }
 
 fn parse(text: &str) -> Option<Vec<AclRow>> {
     let InitialFile { policies, tokens } = serde_json::from_slice(text.as_bytes()).ok()?;
-    let rows = policies.into_iter().map(AclRow::from).chain(tokens.into_iter().map(AclRow::from));
+    let rows = policies
+        .into_iter()
+        .map(AclRow::from)
+        .chain(tokens.into_iter().map(AclRow::from));
     let checked = |mut row: AclRow| {
         let is_valid = is_uuid(&row.id) && row.token().is_none_or(|it| is_uuid(it.secret.expose()));
         (is_valid && policy::compile(&mut row).is_ok()).then_some(row)
@@ -65,14 +82,22 @@ pub async fn delete_when_stored(
     access: Arc<AgentAccess>,
 ) {
     let rows = &access.resolver.settings.initial_rows;
-    let Some(file) = config.security.acl_initial_file.as_ref().filter(|_| !rows.is_empty()) else {
+    let Some(file) = config
+        .security
+        .acl_initial_file
+        .as_ref()
+        .filter(|_| !rows.is_empty())
+    else {
         return;
     };
     while !view().acl().is_initialized() {
         sleep(CHECK_INTERVAL).await;
     }
     let (view, path) = (view(), file.display());
-    if rows.iter().all(|row| view.acl().get(row.kind(), &row.id).is_none()) {
+    if rows
+        .iter()
+        .all(|row| view.acl().get(row.kind(), &row.id).is_none())
+    {
         tracing::warn!(%path, "acl.initial_file belongs to another cluster: delete it");
     } else if let Err(error) = tokio::fs::remove_file(file).await {
         tracing::warn!(

@@ -20,8 +20,12 @@ pub(super) async fn all(
     cluster: &dyn Cluster,
     local: &Local,
 ) -> Vec<String> {
-    let has_files =
-        config.declared.expose().services.iter().any(|service| service.definition.token.is_empty());
+    let has_files = config
+        .declared
+        .expose()
+        .services
+        .iter()
+        .any(|service| service.definition.token.is_empty());
     let discovers = !config.network.dns.is_empty() || !config.balancers().is_empty();
     let mut missing = Vec::new();
     for (kind, token, is_needed) in [

@@ -51,7 +51,12 @@ pub async fn run(
                 Some((Instant::now(), tokens.clone())),
             );
         }
-        let state = Some((version, cluster.status().term, tokens, missing_tokens.clone()));
+        let state = Some((
+            version,
+            cluster.status().term,
+            tokens,
+            missing_tokens.clone(),
+        ));
         if state != reported || Instant::now() >= due {
             let report = UsageReport {
                 node: config.node.name.as_str().into(),
@@ -59,8 +64,9 @@ pub async fn run(
                 missing_tokens: missing_tokens.clone(),
                 uses: access.resolver.usage.all(),
             };
-            let sent =
-                cluster.signal(Signal::ReportUsage(Box::new(report)), access.agent_token()).await;
+            let sent = cluster
+                .signal(Signal::ReportUsage(Box::new(report)), access.agent_token())
+                .await;
             if matches!(sent, Ok(_) | Err(ClusterError::Denied(_))) {
                 (reported, due) = (state, Instant::now() + COUNTS_INTERVAL);
             }
@@ -78,16 +84,24 @@ pub async fn allow_bootstrap(config: &RuntimeConfig, cluster: &dyn Cluster) {
     let Ok((Ok(Some(text)), file)) = spawn_blocking(move || (read_text(&file), file)).await else {
         return;
     };
-    let Ok(index) = text.trim().parse() else { return };
+    let Ok(index) = text.trim().parse() else {
+        return;
+    };
     match cluster
-        .propose(Command::Acl(AclCommand::AllowBootstrap(Index(index))), Write::of_server())
+        .propose(
+            Command::Acl(AclCommand::AllowBootstrap(Index(index))),
+            Write::of_server(),
+        )
         .await
     {
         Ok(Outcome::Flag(true)) => {
             tracing::warn!("anybody can now create a management token: run `tribune acl bootstrap`")
         }
         Ok(Outcome::Flag(false)) => {
-            tracing::warn!(index, "{RESET_FILE} does not contain the reset index: it has no effect")
+            tracing::warn!(
+                index,
+                "{RESET_FILE} does not contain the reset index: it has no effect"
+            )
         }
         _ => return,
     }

@@ -27,8 +27,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Starts the task of a server, which ends with it. None if the server stores nothing.
 pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<BackupRequest>> {
-    let directory = config.role.data_dir.as_ref().filter(|_| !config.dev)?.join(DIRECTORY);
-    let (directory, node) = (absolute(&directory).unwrap_or(directory), config.node.name.clone());
+    let directory = config
+        .role
+        .data_dir
+        .as_ref()
+        .filter(|_| !config.dev)?
+        .join(DIRECTORY);
+    let (directory, node) = (
+        absolute(&directory).unwrap_or(directory),
+        config.node.name.clone(),
+    );
     let settings = BackupConfig {
         directory: Some(directory.clone()),
         keep: KEPT,
@@ -67,7 +75,10 @@ pub(super) async fn request(
 ) -> Result<Option<SavedBackup>, RestoreError> {
     let began = Instant::now();
     let why = loop {
-        match cluster.call(ServerCall::SaveBackup(id), caller.clone()).await {
+        match cluster
+            .call(ServerCall::SaveBackup(id), caller.clone())
+            .await
+        {
             Ok(CallOutcome::Saved(node, path)) => return Ok(Some(SavedBackup { node, path })),
             Ok(CallOutcome::Pending) | Err(ClusterError::RateLimited) => sleep(POLL_INTERVAL).await,
             Ok(CallOutcome::Failed(why)) => break why,

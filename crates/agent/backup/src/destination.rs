@@ -28,8 +28,11 @@ const INCOMPLETE: &str = ".incomplete";
 /// Creates the directory. If it disappears later, its disk may be gone: that is an error.
 pub(super) async fn prepare(config: &BackupConfig) {
     if let Some(path) = &config.directory
-        && let Err(error) =
-            tokio::fs::DirBuilder::new().recursive(true).mode(0o700).create(path).await
+        && let Err(error) = tokio::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(path)
+            .await
     {
         tracing::error!(path = %path.display(), %error, "cannot create the directory for backups");
     }
@@ -44,7 +47,10 @@ pub(super) async fn store(
     parts: ArchiveParts,
 ) -> io::Result<()> {
     let (stored, place) = match (&config.directory, config.command.split_first()) {
-        (Some(path), _) => (to_directory(path, config, name, clock, parts).await, path.as_path()),
+        (Some(path), _) => (
+            to_directory(path, config, name, clock, parts).await,
+            path.as_path(),
+        ),
         (None, Some((program, words))) => {
             let mut command = Command::new(program);
             command.args(words).env("TRIBUNE_BACKUP_NAME", &name.file);
@@ -70,7 +76,10 @@ async fn to_directory(
                 let _ = fs::remove_file(path.join(file));
             }
         }
-        tempfile::Builder::new().prefix(&prefix).suffix(INCOMPLETE).tempfile_in(path)
+        tempfile::Builder::new()
+            .prefix(&prefix)
+            .suffix(INCOMPLETE)
+            .tempfile_in(path)
     };
     let (file, temporary) = spawn_blocking(create).await??.into_parts();
     let mut file = tokio::fs::File::from_std(file);
@@ -128,7 +137,9 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
         return Err(io::Error::other(status.to_string()));
     }
     if sender.is_some() || ioctl_fionread(unread)? > 0 {
-        return Err(io::Error::other("the command exited before it read the whole archive"));
+        return Err(io::Error::other(
+            "the command exited before it read the whole archive",
+        ));
     }
     Ok(())
 }

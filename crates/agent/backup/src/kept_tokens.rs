@@ -39,12 +39,23 @@ pub(crate) async fn keep(
     };
     // The rows of another cluster's backup keep a secondary from following its primary.
     let is_related = present.origin() == restored.origin();
-    let source = if is_related { token_source(cluster, caller).await } else { None };
+    let source = if is_related {
+        token_source(cluster, caller).await
+    } else {
+        None
+    };
     let copied = |tables: &AclTables| {
-        source.as_ref().map(|source| source.tokens(tables)).unwrap_or_default()
+        source
+            .as_ref()
+            .map(|source| source.tokens(tables))
+            .unwrap_or_default()
     };
     let of_caller = fingerprint(caller.expose());
-    let mut usage = TokenUse { of_caller, copied: copied(&present), ..TokenUse::default() };
+    let mut usage = TokenUse {
+        of_caller,
+        copied: copied(&present),
+        ..TokenUse::default()
+    };
 
     let (wanted, mut missing) = (at_risk(&present, restored, &usage), Some(Vec::new()));
     if !wanted.is_empty() {
@@ -60,7 +71,10 @@ pub(crate) async fn keep(
         usage.copied = copied(&present);
     }
     let mut lost = at_risk(&present, restored, &usage);
-    let returning = usage.copied.iter().filter_map(|id| present.get(AclKind::Token, id)?.token());
+    let returning = usage
+        .copied
+        .iter()
+        .filter_map(|id| present.get(AclKind::Token, id)?.token());
     for token in returning {
         lost.remove(&fingerprint(token.secret.expose()));
     }
@@ -77,7 +91,11 @@ pub(crate) async fn keep(
 pub(crate) fn log_warnings(changes: &TokenChanges) {
     const NAMED_MAX: usize = 20;
     if !changes.unreported_agents.is_empty() {
-        let nodes = changes.unreported_agents.iter().take(NAMED_MAX).map(|agent| &*agent.node);
+        let nodes = changes
+            .unreported_agents
+            .iter()
+            .take(NAMED_MAX)
+            .map(|agent| &*agent.node);
         tracing::warn!(
             count = changes.unreported_agents.len(),
             nodes = Vec::from_iter(nodes).join(", "),
@@ -94,9 +112,17 @@ pub(crate) fn log_warnings(changes: &TokenChanges) {
 
 async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables, ClusterError> {
     let mut tables = AclTables::default();
-    for kind in [AclKind::Token, AclKind::Role, AclKind::Policy, AclKind::Method] {
-        let rows = cluster.read(query::acl(AclQuery::List(kind)), Read::of(caller)).await?;
-        rows.iter().for_each(|row| tables.put(Arc::new(row.clone())));
+    for kind in [
+        AclKind::Token,
+        AclKind::Role,
+        AclKind::Policy,
+        AclKind::Method,
+    ] {
+        let rows = cluster
+            .read(query::acl(AclQuery::List(kind)), Read::of(caller))
+            .await?;
+        rows.iter()
+            .for_each(|row| tables.put(Arc::new(row.clone())));
     }
     Ok(tables)
 }
@@ -130,13 +156,20 @@ async fn await_reports(
         // A new leader lacks the last reports of agents that are cut off, so they add up here.
         reported.extend(reports.tokens);
         // It also needs the whole time again, but elections must not hold a restore up for ever.
-        if first_term.take_if(|term| *term != cluster.status().term).is_some() {
+        if first_term
+            .take_if(|term| *term != cluster.status().term)
+            .is_some()
+        {
             until = Instant::now() + TOKEN_REPORT_WAIT_MAX;
         }
         if reports.missing.is_empty() || wanted.is_subset(reported) || Instant::now() >= until {
-            let missing = reports.missing.into_iter().map(|(node, has_earlier_report)| {
-                UnreportedAgent { node: node.to_string(), has_earlier_report }
-            });
+            let missing = reports
+                .missing
+                .into_iter()
+                .map(|(node, has_earlier_report)| UnreportedAgent {
+                    node: node.to_string(),
+                    has_earlier_report,
+                });
             return Ok(Some(missing.collect()));
         }
         sleep(POLL_INTERVAL).await;
@@ -154,7 +187,10 @@ impl TokenSource {
     /// The accessors of the tokens that it has too.
     fn tokens(&self, present: &AclTables) -> BTreeSet<String> {
         let global = present.list(AclKind::Token).filter(|row| row.is_global());
-        global.map(|row| row.id.clone()).filter(|id| !self.lacking.contains(id)).collect()
+        global
+            .map(|row| row.id.clone())
+            .filter(|id| !self.lacking.contains(id))
+            .collect()
     }
 }
 
@@ -173,5 +209,8 @@ async fn token_source(cluster: &dyn Cluster, caller: &Caller) -> Option<TokenSou
     };
     let lacking = differences.rows.into_iter();
     let lacking = lacking.filter(|row| row.kind == "token" && row.source_content.is_none());
-    Some(TokenSource { datacenter: status.primary, lacking: lacking.map(|row| row.name).collect() })
+    Some(TokenSource {
+        datacenter: status.primary,
+        lacking: lacking.map(|row| row.name).collect(),
+    })
 }

@@ -34,19 +34,37 @@ type ArchiveParts = BoxStream<'static, io::Result<Bytes>>;
 
 /// Compresses one part after the other, on the threads for long work.
 pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
-    let ExportHead { index, term, bytes: size } = export.head;
+    let ExportHead {
+        index,
+        term,
+        bytes: size,
+    } = export.head;
     let id = format!("{term}-{index}-{}", wall_ms());
-    let writer = tribune_archive::begin(Vec::new(), Meta { id, size, index, term, version: 0 })?;
+    let writer = tribune_archive::begin(
+        Vec::new(),
+        Meta {
+            id,
+            size,
+            index,
+            term,
+            version: 0,
+        },
+    )?;
     let parts = stream::try_unfold(Some((writer, export.parts)), move |state| {
         let compress = async move {
-            let Some((mut writer, mut rows)) = state else { return Ok(None) };
+            let Some((mut writer, mut rows)) = state else {
+                return Ok(None);
+            };
             while writer.output().is_empty() {
                 match rows.next().await {
                     Some(part) => writer.write_all(&part.map_err(io::Error::other)?)?,
                     None => return Ok(Some((writer.finish()?.into(), None))),
                 }
             }
-            Ok(Some((std::mem::take(writer.output()).into(), Some((writer, rows)))))
+            Ok(Some((
+                std::mem::take(writer.output()).into(),
+                Some((writer, rows)),
+            )))
         };
         let (done, next) = oneshot::channel();
         long_work.spawn(boxed(async move { drop(done.send(compress.await)) }));
@@ -57,7 +75,10 @@ pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
 
 /// Saves a backup of a server's state, and returns the name of its file.
 async fn save(server: &Server, config: &BackupConfig, long_work: Handle) -> io::Result<String> {
-    let read = Read { source: Source::Agent, ..Read::of(&Caller::Server) };
+    let read = Read {
+        source: Source::Agent,
+        ..Read::of(&Caller::Server)
+    };
     let export = server.export(read).await.map_err(io::Error::other)?;
     let name = BackupName::new(server.view().system().cluster_id, export.head.index);
     let clock = server.view().system().age_clock.clone();

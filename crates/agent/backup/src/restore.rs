@@ -111,30 +111,44 @@ impl CheckedArchive {
             count += 1;
             row.put(&mut bytes);
             let file = ranks.entry(row.rank()).or_insert_with(new);
-            file.write_all(bytes.drain(..).as_slice()).map_err(unwritable)
+            file.write_all(bytes.drain(..).as_slice())
+                .map_err(unwritable)
         })?;
         let mut rows: Box<dyn Read + Send> = Box::new(io::empty());
         for file in ranks.into_values() {
-            let mut file = file.into_inner().map_err(|error| unwritable(error.into()))?;
+            let mut file = file
+                .into_inner()
+                .map_err(|error| unwritable(error.into()))?;
             file.rewind()?;
             rows = Box::new(rows.chain(file));
         }
         let mut report = contents.report;
         report.other_datacenter = origin.other_than(datacenter);
         if unusable > 0 {
-            report.taken.insert(tribune_archive::UNUSABLE_AUTH_METHODS.to_owned(), unusable);
+            report
+                .taken
+                .insert(tribune_archive::UNUSABLE_AUTH_METHODS.to_owned(), unusable);
         }
         match &scope {
             RestoreScope::All(_) => {}
             RestoreScope::Acl(_) => report.keep_acl().map_err(io::Error::other)?,
-            RestoreScope::Keys(prefix) => {
-                report.keep_keys(&prefix.to_string(), count).map_err(io::Error::other)?
-            }
+            RestoreScope::Keys(prefix) => report
+                .keep_keys(&prefix.to_string(), count)
+                .map_err(io::Error::other)?,
         }
         if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
             *index = Index(report.index);
         }
-        Ok(Self { report, scope, has_acl, has_lineage, level, acl, rows, needs_standby: false })
+        Ok(Self {
+            report,
+            scope,
+            has_acl,
+            has_lineage,
+            level,
+            acl,
+            rows,
+            needs_standby: false,
+        })
     }
 
     /// Treats a whole backup as complete up to this index, so that later indexes are above it.
@@ -143,7 +157,9 @@ impl CheckedArchive {
     /// If other datacenters may have copied writes after the backup's own index. They would then
     /// not notice that the restore has lost them.
     pub fn continue_above(&mut self, lowest: Index) -> Result<(), RestoreError> {
-        let RestoreScope::All(index) = &mut self.scope else { return Ok(()) };
+        let RestoreScope::All(index) = &mut self.scope else {
+            return Ok(());
+        };
         if self.has_lineage && lowest > *index {
             let why = "the parameter above is not for a backup of a datacenter that shares rows \
                        with others";
@@ -203,7 +219,9 @@ impl CheckedArchive {
             let kept = kept_tokens::keep(cluster, access, caller, restored).await;
             self.report.tokens = kept.map_err(|why| RestoreError::Unchanged(why.to_string()))?;
             let mut rows = Vec::new();
-            self.acl.all().for_each(|row| Row::Acl(row.clone()).put(&mut rows));
+            self.acl
+                .all()
+                .for_each(|row| Row::Acl(row.clone()).put(&mut rows));
             let rows = Box::new(io::Cursor::new(rows));
             let bytes = send_parts(cluster, options, (id, offset), rows).await?;
             if self.needs_standby {
@@ -214,7 +232,11 @@ impl CheckedArchive {
         };
         match send.await {
             Ok(bytes) => {
-                let finish = BackupCommand::Finish { id, bytes, scope: self.scope };
+                let finish = BackupCommand::Finish {
+                    id,
+                    bytes,
+                    scope: self.scope,
+                };
                 write(cluster, options, Command::Backup(finish)).await?
             }
             Err(error) => {
@@ -228,7 +250,10 @@ impl CheckedArchive {
                 });
             }
         }
-        self.report.tokens.iter().for_each(kept_tokens::log_warnings);
+        self.report
+            .tokens
+            .iter()
+            .for_each(kept_tokens::log_warnings);
         // The restore has succeeded, even if the caller may not read the mode.
         self.report.is_in_standby =
             !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
@@ -242,14 +267,21 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
     let compiled = tribune_config::policy::compile(Arc::make_mut(&mut row));
     compiled.map_err(|why| invalid(format!("policy {:?}: {why}", row.name)))?;
     if tables.rival(&row).is_some() {
-        return Err(invalid(format!("two of its rows have the name or secret of {:?}", row.id)));
+        return Err(invalid(format!(
+            "two of its rows have the name or secret of {:?}",
+            row.id
+        )));
     }
     tables.put(row.clone());
     if row.kind() == AclKind::Method
         && let Err(why) = tribune_auth::login::Method::of(&row)
     {
         let why = why.to_string();
-        tracing::warn!(method = row.name, why, "nobody can log in with this auth method");
+        tracing::warn!(
+            method = row.name,
+            why,
+            "nobody can log in with this auth method"
+        );
         return Ok(false);
     }
     Ok(true)
@@ -258,16 +290,20 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
 async fn require_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<(), RestoreError> {
     match is_in_standby(cluster, caller).await {
         Ok(true) => Ok(()),
-        Ok(false) => Err(RestoreError::Unchanged("the cluster is not in standby".to_owned())),
+        Ok(false) => Err(RestoreError::Unchanged(
+            "the cluster is not in standby".to_owned(),
+        )),
         Err(why) => Err(RestoreError::Unchanged(why.to_string())),
     }
 }
 
 async fn is_in_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<bool, ClusterError> {
-    Ok(match cluster.call(ServerCall::Mode(None), caller.clone()).await? {
-        CallOutcome::Mode(report) => report.has_leader && report.mode != Mode::Serving,
-        _ => false,
-    })
+    Ok(
+        match cluster.call(ServerCall::Mode(None), caller.clone()).await? {
+            CallOutcome::Mode(report) => report.has_leader && report.mode != Mode::Serving,
+            _ => false,
+        },
+    )
 }
 
 /// Waits until all servers can read the rows of a level.
@@ -300,7 +336,9 @@ async fn send_parts(
     loop {
         let read = spawn_blocking(move || {
             let mut part = Vec::with_capacity(PART_BYTES);
-            rows.by_ref().take(PART_BYTES as u64).read_to_end(&mut part)?;
+            rows.by_ref()
+                .take(PART_BYTES as u64)
+                .read_to_end(&mut part)?;
             Ok((Bytes::from(part), rows))
         });
         let read = read.await.map_err(io::Error::from).flatten();
@@ -309,7 +347,12 @@ async fn send_parts(
             return Ok(offset);
         }
         let next = offset + bytes.len() as u64;
-        write(cluster, options, Command::Backup(BackupCommand::Part { id, offset, bytes })).await?;
+        write(
+            cluster,
+            options,
+            Command::Backup(BackupCommand::Part { id, offset, bytes }),
+        )
+        .await?;
         (offset, rows) = (next, rest);
     }
 }

@@ -25,20 +25,27 @@ impl BackupName {
     pub fn new(cluster: uuid::Uuid, index: u64) -> BackupName {
         let prefix = format!("tribune-{:08x}-", cluster.as_fields().0);
         let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
-        BackupName { file: format!("{prefix}{time}-{index}{COMPLETE}"), prefix }
+        BackupName {
+            file: format!("{prefix}{time}-{index}{COMPLETE}"),
+            prefix,
+        }
     }
 
     /// The index in the name of another backup of this cluster.
     fn index_of(&self, file: &str) -> Option<u64> {
-        let (_, index) =
-            file.strip_prefix(&self.prefix)?.strip_suffix(COMPLETE)?.split_once('-')?;
+        let (_, index) = file
+            .strip_prefix(&self.prefix)?
+            .strip_suffix(COMPLETE)?
+            .split_once('-')?;
         index.parse().ok()
     }
 }
 
 pub(super) fn files(directory: &Path) -> io::Result<Vec<String>> {
     let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
-    fs::read_dir(directory)?.map(|entry| entry.map(name)).collect()
+    fs::read_dir(directory)?
+        .map(|entry| entry.map(name))
+        .collect()
 }
 
 pub(super) fn delete_old(
@@ -47,9 +54,12 @@ pub(super) fn delete_old(
     newest: &BackupName,
     clock: Option<&AgeClock>,
 ) -> io::Result<()> {
-    let others = files(directory)?.into_iter().filter(|file| *file != newest.file);
-    let mut others: Vec<_> =
-        others.filter_map(|file| Some((newest.index_of(&file)?, directory.join(file)))).collect();
+    let others = files(directory)?
+        .into_iter()
+        .filter(|file| *file != newest.file);
+    let mut others: Vec<_> = others
+        .filter_map(|file| Some((newest.index_of(&file)?, directory.join(file))))
+        .collect();
     others.order();
     for (newer_count, (index, path)) in (1..).zip(others.iter().rev()) {
         let by_date = path.metadata()?.modified()?.elapsed().unwrap_or_default();
@@ -103,7 +113,10 @@ mod tests {
         };
         delete_old(directory.path(), &config, &names[4], clock).unwrap();
         let files = files(directory.path()).unwrap();
-        let mut kept: Vec<u64> = files.iter().filter_map(|file| names[4].index_of(file)).collect();
+        let mut kept: Vec<u64> = files
+            .iter()
+            .filter_map(|file| names[4].index_of(file))
+            .collect();
         kept.sort_unstable();
         kept
     }

@@ -30,12 +30,29 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 pub async fn run(server: Server, configs: Configs, registry: Registry, long_work: Handle) {
     let measured = server.clone();
     registry.compute(move |gauges| {
-        let Some(schedule) = measured.view().backup_schedule() else { return };
-        let mut put = |name, value| gauges.push(ComputedGauge { name, labels: Vec::new(), value });
-        let seconds = schedule.last.as_ref().map_or(0, |_| schedule.since_ms / 1000);
+        let Some(schedule) = measured.view().backup_schedule() else {
+            return;
+        };
+        let mut put = |name, value| {
+            gauges.push(ComputedGauge {
+                name,
+                labels: Vec::new(),
+                value,
+            })
+        };
+        let seconds = schedule
+            .last
+            .as_ref()
+            .map_or(0, |_| schedule.since_ms / 1000);
         put("backup.last_success", count_as_f64(seconds));
-        put("backup.age", count_as_f64(wall_ms().saturating_sub(schedule.since_ms) / 1000));
-        put("backup.interval", count_as_f64(schedule.interval_ms) / 1000.0);
+        put(
+            "backup.age",
+            count_as_f64(wall_ms().saturating_sub(schedule.since_ms) / 1000),
+        );
+        put(
+            "backup.interval",
+            count_as_f64(schedule.interval_ms) / 1000.0,
+        );
         put("backup.late", schedule.is_late(wall_ms()).into());
     });
     tokio::join!(
@@ -61,7 +78,9 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
             await_change(configs, config, &mut leader_changes).await;
             continue;
         }
-        let is_due = last.as_ref().is_none_or(|last| last.is_due(wall_ms(), interval_ms));
+        let is_due = last
+            .as_ref()
+            .is_none_or(|last| last.is_due(wall_ms(), interval_ms));
         let next = if !server.status().is_leader {
             last.clone()
         } else if interval_ms == 0 {
@@ -79,11 +98,20 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
                 failures.get_or_insert_with(new).incr();
             }
             // The cluster may fail to record the result.
-            let pause_max = if next.error.is_empty() { Duration::MAX } else { RETRY_PAUSE_MAX };
+            let pause_max = if next.error.is_empty() {
+                Duration::MAX
+            } else {
+                RETRY_PAUSE_MAX
+            };
             not_before = began + config.interval.min(pause_max);
             Some(Arc::new(next))
         } else {
-            last.as_deref().map(|last| Arc::new(Schedule { interval_ms, ..last.clone() }))
+            last.as_deref().map(|last| {
+                Arc::new(Schedule {
+                    interval_ms,
+                    ..last.clone()
+                })
+            })
         };
         if next != last {
             let command = Command::Backup(BackupCommand::Schedule(next));
@@ -92,7 +120,10 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
                 result => result.err().map(|error| error.to_string()),
             };
             if let Some(error) = error {
-                tracing::warn!(error, "cannot record the last backup: the next one may come early");
+                tracing::warn!(
+                    error,
+                    "cannot record the last backup: the next one may come early"
+                );
             }
         }
         sleep(CHECK_INTERVAL).await;
@@ -100,7 +131,12 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
 }
 
 async fn config_changed(configs: &Configs, config: &BackupConfig) {
-    if configs.clone().wait_for(|it| it.backup != *config).await.is_err() {
+    if configs
+        .clone()
+        .wait_for(|it| it.backup != *config)
+        .await
+        .is_err()
+    {
         std::future::pending().await
     }
 }
@@ -155,19 +191,31 @@ async fn attempt(
 ) -> Schedule {
     let config = &all.backup;
     let (interval_ms, since_ms) = (whole_ms(config.interval), wall_ms());
-    let first = Schedule { interval_ms, since_ms, ..Schedule::default() };
+    let first = Schedule {
+        interval_ms,
+        since_ms,
+        ..Schedule::default()
+    };
     let late = |_| format!("not finished within backup.timeout, {:?}", config.timeout);
-    let saved =
-        timeout(config.timeout, save(server, config, long_work.clone())).await.map_err(late);
+    let saved = timeout(config.timeout, save(server, config, long_work.clone()))
+        .await
+        .map_err(late);
     match saved.and_then(|saved| saved.map_err(|error| error.to_string())) {
         Ok(name) => {
             tracing::info!(name, "saved a backup");
-            Schedule { last: Some((all.node.name.clone(), name)), ..first }
+            Schedule {
+                last: Some((all.node.name.clone(), name)),
+                ..first
+            }
         }
         Err(error) => {
             tracing::error!(error, "a backup failed; trying again within a minute");
 
-            Schedule { interval_ms, error, ..last.cloned().unwrap_or(first) }
+            Schedule {
+                interval_ms,
+                error,
+                ..last.cloned().unwrap_or(first)
+            }
         }
     }
 }
@@ -182,7 +230,10 @@ async fn warn_if_late(server: &Server, configs: &Configs) {
             continue;
         }
 
-        let late = server.view().backup_schedule().filter(|schedule| schedule.is_late(wall_ms()));
+        let late = server
+            .view()
+            .backup_schedule()
+            .filter(|schedule| schedule.is_late(wall_ms()));
         let late = late.filter(|_| server.status().is_leader);
         // A server that has just begun to lead gets a moment to make one.
         if std::mem::replace(&mut was_late, late.is_some())
@@ -222,7 +273,11 @@ mod tests {
                 keep_for: Duration::ZERO,
                 timeout: Duration::ZERO,
             };
-            assert_eq!(needs_timer(&config, has_earlier_schedule), expected, "{config:?}");
+            assert_eq!(
+                needs_timer(&config, has_earlier_schedule),
+                expected,
+                "{config:?}"
+            );
         }
     }
 }

@@ -30,7 +30,10 @@ pub async fn report(
     let (mut reported, mut accepted_at) = (None, Instant::now());
     loop {
         let config = configs.borrow().clone();
-        let (tokens, term) = (own_tokens(&config, &access, &local).await, cluster.status().term);
+        let (tokens, term) = (
+            own_tokens(&config, &access, &local).await,
+            cluster.status().term,
+        );
         let mut pause = CHECK_INTERVAL;
         // The next leader may be that of a new cluster, with the same term.
         reported.take_if(|_| !cluster.contact().known_leader);
@@ -44,7 +47,10 @@ pub async fn report(
         if reported.is_some() {
             accepted_at = Instant::now();
         }
-        if timeout(pause, access.report_request.notified()).await.is_ok() {
+        if timeout(pause, access.report_request.notified())
+            .await
+            .is_ok()
+        {
             reported = None;
         }
     }
@@ -52,20 +58,46 @@ pub async fn report(
 
 fn retry_pause(why: &ClusterError, failing_for: Duration) -> Duration {
     let is_old_server = *why == ClusterError::UnknownRequest;
-    let grace = if is_old_server { RETRY_INTERVAL } else { RECOVERY_TIME };
-    if failing_for > grace { RETRY_INTERVAL } else { CHECK_INTERVAL }
+    let grace = if is_old_server {
+        RETRY_INTERVAL
+    } else {
+        RECOVERY_TIME
+    };
+    if failing_for > grace {
+        RETRY_INTERVAL
+    } else {
+        CHECK_INTERVAL
+    }
 }
 
 async fn own_tokens(config: &RuntimeConfig, access: &AgentAccess, local: &Local) -> Vec<u64> {
     let tokens = access.tokens.borrow().clone();
     let mut callers = vec![tokens.default, tokens.agent, tokens.files, tokens.dns];
-    callers.extend(config.syncs.iter().map(|block| block.token.expose().as_str().into()));
-    let watches = config.watches.expose().iter().filter_map(|watch| Watching::parse(watch).ok());
+    callers.extend(
+        config
+            .syncs
+            .iter()
+            .map(|block| block.token.expose().as_str().into()),
+    );
+    let watches = config
+        .watches
+        .expose()
+        .iter()
+        .filter_map(|watch| Watching::parse(watch).ok());
     callers.extend(watches.map(|watch| watch.token.secret().into()));
-    callers.extend(local.registrations().await.into_iter().map(|item| item.caller));
+    callers.extend(
+        local
+            .registrations()
+            .await
+            .into_iter()
+            .map(|item| item.caller),
+    );
     callers.order();
     callers.dedup();
-    callers.iter().map(|caller| fingerprint(caller.expose())).collect()
+    callers
+        .iter()
+        .map(|caller| fingerprint(caller.expose()))
+        .collect()
 }
 
 #[cfg(test)]
@@ -77,7 +109,13 @@ mod tests {
     fn a_report_is_repeated_within_the_wait_of_a_restore_until_the_refusal_lasts() {
         let minute = Duration::from_secs(60);
         assert!(2 * retry_pause(&ClusterError::NoLeader, minute) < BLIND_WAIT);
-        assert_eq!(retry_pause(&ClusterError::NoLeader, 61 * minute), RETRY_INTERVAL);
-        assert_eq!(retry_pause(&ClusterError::UnknownRequest, minute), RETRY_INTERVAL);
+        assert_eq!(
+            retry_pause(&ClusterError::NoLeader, 61 * minute),
+            RETRY_INTERVAL
+        );
+        assert_eq!(
+            retry_pause(&ClusterError::UnknownRequest, minute),
+            RETRY_INTERVAL
+        );
     }
 }

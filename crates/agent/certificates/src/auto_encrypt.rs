@@ -93,7 +93,9 @@ impl AutoEncrypt {
                 );
             }
             has_warned = !is_valid;
-            let Some(used) = expiry::of_auto_encrypt(&self.own) else { continue };
+            let Some(used) = expiry::of_auto_encrypt(&self.own) else {
+                continue;
+            };
             tokio::select! {
                 () = await_due(&used.info) => {}
                 () = self.other_root(&used.info.issuer) => {}
@@ -113,7 +115,10 @@ impl AutoEncrypt {
             if delay > SILENT_DELAY_MAX && reported != why.reason() {
                 // A certificate that is not renewed expires, whatever the reason is.
                 if why.is_cluster_not_ready() && self.own.0.borrow().is_none() {
-                    tracing::info!("this agent waits for its first certificate: {}", why.reason());
+                    tracing::info!(
+                        "this agent waits for its first certificate: {}",
+                        why.reason()
+                    );
                 } else {
                     tracing::warn!("this agent cannot get a certificate and will retry: {why}");
                 }
@@ -141,17 +146,28 @@ impl AutoEncrypt {
             new_node: (!token.is_anonymous()).then(|| (token, self.node_id.clone())),
             signing_request,
             dns_names: security.certificate_names.clone(),
-            addresses: security.certificate_addresses.iter().flat_map(|ip| ip.parse()).collect(),
+            addresses: security
+                .certificate_addresses
+                .iter()
+                .flat_map(|ip| ip.parse())
+                .collect(),
         };
         let pem = self.agent.request_certificate(&request).await? + &key;
         let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
         let (_, info) = parse(pem.as_bytes()).ok_or_else(damaged)?;
         let pem = early
-            .choose(pem, Validity::of(&info), now_s(), self.has_valid_certificate())
+            .choose(
+                pem,
+                Validity::of(&info),
+                now_s(),
+                self.has_valid_certificate(),
+            )
             .map_err(|why| NoCertificate::Other(why.to_string()))?;
         let (own, _) = parse(pem.as_bytes()).ok_or_else(damaged)?;
         self.own.0.send_replace(Some(own));
-        let Some(file) = self.file() else { return Ok(()) };
+        let Some(file) = self.file() else {
+            return Ok(());
+        };
         let saved = spawn_blocking(move || private_file::write(&file, pem.as_bytes())).await;
         if let Err(error) = saved.map_err(io::Error::from).flatten() {
             tracing::warn!(
@@ -167,7 +183,10 @@ impl AutoEncrypt {
     async fn token_lost(&self) {
         loop {
             sleep(RETRY_DELAY_MAX).await;
-            let rights = self.agent.rights(self.access.agent_token(), Consistency::Stale).await;
+            let rights = self
+                .agent
+                .rights(self.access.agent_token(), Consistency::Stale)
+                .await;
             if matches!(rights, Err(ClusterError::Denied(why)) if why.is_unknown_token()) {
                 return;
             }
@@ -178,8 +197,15 @@ impl AutoEncrypt {
     async fn other_root(&self, issuer: &str) {
         let (cluster, mut index): (&dyn Cluster, _) = (&self.agent, Index(0));
         loop {
-            let wait = (index.0 > 0).then_some(Wait { index, max: ROOTS_WAIT_MAX });
-            let read = Read { wait, source: Source::Agent, ..Read::default() };
+            let wait = (index.0 > 0).then_some(Wait {
+                index,
+                max: ROOTS_WAIT_MAX,
+            });
+            let read = Read {
+                wait,
+                source: Source::Agent,
+                ..Read::default()
+            };
             let Ok(roots) = cluster.read(query::ca_roots(), read).await else {
                 sleep(RETRY_DELAY_MAX).await;
                 continue;
@@ -196,7 +222,14 @@ impl AutoEncrypt {
     }
 
     fn file(&self) -> Option<PathBuf> {
-        Some(self.config.role.data_dir.as_ref().filter(|_| !self.config.dev)?.join(FILE))
+        Some(
+            self.config
+                .role
+                .data_dir
+                .as_ref()
+                .filter(|_| !self.config.dev)?
+                .join(FILE),
+        )
     }
 }
 
@@ -205,7 +238,11 @@ async fn await_due(certificate: &CertificateInfo) {
     let renew_at_s = built_in::renew_at_s(certificate.not_before_s, certificate.not_after_s);
     let half_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();
     sleep(RENEWAL_PAUSE.min(Duration::from_secs(half_s / 2))).await;
-    let to_ms = |date_s: i64| u64::try_from(date_s).unwrap_or_default().saturating_mul(1000);
+    let to_ms = |date_s: i64| {
+        u64::try_from(date_s)
+            .unwrap_or_default()
+            .saturating_mul(1000)
+    };
     sleep_during(to_ms(certificate.not_before_s)..to_ms(renew_at_s)).await;
 }
 
@@ -216,5 +253,10 @@ fn parse(pem: &[u8]) -> Option<(Arc<CertifiedKey>, CertificateInfo)> {
         PrivateKeyDer::from_pem_slice(pem).ok()?,
     );
     let info = CertificateInfo::parse(chain.first()?)?;
-    Some((CertifiedKey::from_der(chain, key, &default_provider()).ok()?.into(), info))
+    Some((
+        CertifiedKey::from_der(chain, key, &default_provider())
+            .ok()?
+            .into(),
+        info,
+    ))
 }

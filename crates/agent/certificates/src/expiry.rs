@@ -50,7 +50,11 @@ pub struct UsedCertificate {
 impl UsedCertificate {
     /// The days until its end, rounded up, if somebody should look; 0 after it.
     pub fn warning_days(&self, now_s: i64) -> Option<i64> {
-        let CertificateInfo { not_before_s, not_after_s, .. } = self.info;
+        let CertificateInfo {
+            not_before_s,
+            not_after_s,
+            ..
+        } = self.info;
         let warning_s = match self.usage {
             // Only if its renewal has failed for long.
             AUTOMATIC => (not_after_s - built_in::renew_at_s(not_before_s, not_after_s)) / 2,
@@ -66,7 +70,11 @@ pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
     let mut all = of_block(INTERNAL_RPC, &(&config.rpc_tls.files).into());
     if !config.network.https.is_empty() {
         let of_https = of_block("https", &(&config.https).into());
-        all.extend(of_https.into_iter().filter(|used| !used.is_ca || config.https.verify_incoming));
+        all.extend(
+            of_https
+                .into_iter()
+                .filter(|used| !used.is_ca || config.https.verify_incoming),
+        );
     }
     if !config.network.grpc_tls.is_empty() && config.grpc.tls.cert_file != config.https.cert_file {
         let of_grpc = of_block("grpc", &(&config.grpc.tls).into());
@@ -84,8 +92,10 @@ pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
 /// ones that it shows by itself, so only its CAs are among these.
 pub fn of_balancer(config: &BalancerConfig) -> Vec<UsedCertificate> {
     let path = |file: &String| (!file.is_empty()).then(|| PathBuf::from(file));
-    let mut of_instances =
-        TlsFiles { ca_file: path(&config.balancer().instance_ca_file), ..TlsFiles::default() };
+    let mut of_instances = TlsFiles {
+        ca_file: path(&config.balancer().instance_ca_file),
+        ..TlsFiles::default()
+    };
     let mut of_clients = TlsFiles::default();
     match config {
         BalancerConfig::Plain(balancer) => of_instances.cert_file = path(&balancer.cert_file),
@@ -93,25 +103,44 @@ pub fn of_balancer(config: &BalancerConfig) -> Vec<UsedCertificate> {
             of_clients.ca_file = door.settings.tls.client_ca_file.as_ref().and_then(path);
         }
     }
-    [of_instances, of_clients].iter().flat_map(|files| of_block("load_balancer", files)).collect()
+    [of_instances, of_clients]
+        .iter()
+        .flat_map(|files| of_block("load_balancer", files))
+        .collect()
 }
 
 fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
     let of_file = |file: &Path, is_ca| {
         // A pipe of the shell can be read only once.
-        let pem = file.is_file().then(|| read(file).ok()).flatten().unwrap_or_default();
+        let pem = file
+            .is_file()
+            .then(|| read(file).ok())
+            .flatten()
+            .unwrap_or_default();
         let file = file.display().to_string();
-        let used = move |info| UsedCertificate { usage, is_ca, file: file.clone(), info };
+        let used = move |info| UsedCertificate {
+            usage,
+            is_ca,
+            file: file.clone(),
+            info,
+        };
         CertificateInfo::parse_pem(&pem).into_iter().map(used)
     };
-    let own: Vec<_> = files.cert_file.iter().flat_map(|file| of_file(file, false)).collect();
+    let own: Vec<_> = files
+        .cert_file
+        .iter()
+        .flat_map(|file| of_file(file, false))
+        .collect();
     let mut ca_files: Vec<PathBuf> = files.ca_file.iter().cloned().collect();
     if let Some(Ok(entries)) = files.ca_path.as_ref().map(fs::read_dir) {
         ca_files.extend(entries.filter_map(|entry| Some(entry.ok()?.path())));
     }
     ca_files.order();
     ca_files.dedup();
-    let mut cas: Vec<_> = ca_files.iter().flat_map(|file| of_file(file, true)).collect();
+    let mut cas: Vec<_> = ca_files
+        .iter()
+        .flat_map(|file| of_file(file, true))
+        .collect();
     if cas.len() > LISTED_CAS_MAX {
         cas.retain(|ca| own.iter().any(|own| own.info.issuer == ca.info.subject));
     }
@@ -120,7 +149,12 @@ fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
 
 pub(super) fn of_auto_encrypt(own: &OwnCertificate) -> Option<UsedCertificate> {
     let info = CertificateInfo::parse(own.0.borrow().as_ref()?.cert.first()?)?;
-    Some(UsedCertificate { usage: AUTOMATIC, is_ca: false, file: String::new(), info })
+    Some(UsedCertificate {
+        usage: AUTOMATIC,
+        is_ca: false,
+        file: String::new(),
+        info,
+    })
 }
 
 /// The warnings that are in the log: the serial number, and the days before and after the end.
@@ -132,7 +166,11 @@ fn check(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
     let (now_s, earlier) = (now_s(), std::mem::take(warned));
     let ending = certificates.iter().filter_map(|used| {
         let (days, end_s) = (used.warning_days(now_s)?, used.info.not_after_s);
-        let warning = (used.info.serial.clone(), days, (now_s - end_s).max(0) / DAY_S);
+        let warning = (
+            used.info.serial.clone(),
+            days,
+            (now_s - end_s).max(0) / DAY_S,
+        );
         if warned.insert(warning.clone()) && !earlier.contains(&warning) {
             log(used, days);
         }
@@ -143,12 +181,19 @@ fn check(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
 
 /// The first day on which one of these expires, while that is soon.
 pub fn first_warned_day(certificates: &[UsedCertificate]) -> Option<String> {
-    let ending = certificates.iter().filter(|used| used.warning_days(now_s()).is_some());
+    let ending = certificates
+        .iter()
+        .filter(|used| used.warning_days(now_s()).is_some());
     ending.map(|used| used.info.not_after_s).min().map(day_of)
 }
 
 fn day_of(time_s: i64) -> String {
-    GoTime::from_unix_secs(time_s).to_string().split('T').next().unwrap_or_default().to_owned()
+    GoTime::from_unix_secs(time_s)
+        .to_string()
+        .split('T')
+        .next()
+        .unwrap_or_default()
+        .to_owned()
 }
 
 /// For a program that is not an agent. Never returns.
@@ -167,10 +212,18 @@ pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
     let ending = |FileStatus { path, info, .. }| {
         let info =
             info.filter(|info| is_near_end(&(info.not_before_s..info.not_after_s), now_s()))?;
-        Some(UsedCertificate { usage, is_ca: false, file: path.display().to_string(), info })
+        Some(UsedCertificate {
+            usage,
+            is_ca: false,
+            file: path.display().to_string(),
+            info,
+        })
     };
     loop {
-        check(&Vec::from_iter(store.files().into_iter().filter_map(ending)), &mut warned);
+        check(
+            &Vec::from_iter(store.files().into_iter().filter_map(ending)),
+            &mut warned,
+        );
         // The store owns the sender, so the channel stays open.
         let _ = timeout(CHECK_INTERVAL, changes.changed()).await;
     }
@@ -191,7 +244,12 @@ pub async fn warn(tls: Arc<AgentTls>, announce: impl Fn(Option<String>) -> Task)
     }
 }
 
-fn log(UsedCertificate { usage, file, info, .. }: &UsedCertificate, days: i64) {
+fn log(
+    UsedCertificate {
+        usage, file, info, ..
+    }: &UsedCertificate,
+    days: i64,
+) {
     let what = match days {
         0 => "has expired".to_owned(),
         1 => "expires within a day".to_owned(),
@@ -202,7 +260,12 @@ fn log(UsedCertificate { usage, file, info, .. }: &UsedCertificate, days: i64) {
         INGRESS_GATEWAY | FRONT_DOOR => (Some(file), "replace its file"),
         _ => (Some(file), "replace its file, then reload"),
     };
-    tracing::warn!(of = usage, file, subject = info.subject, "a certificate {what}: {advice}");
+    tracing::warn!(
+        of = usage,
+        file,
+        subject = info.subject,
+        "a certificate {what}: {advice}"
+    );
 }
 
 #[cfg(test)]
@@ -214,14 +277,30 @@ mod tests {
         let days = |usage, left_s: i64| {
             let (subject, issuer, serial, uris) = Default::default();
             let (not_before_s, not_after_s) = (-3 * DAY_S - 60, 0);
-            let info = CertificateInfo { subject, issuer, serial, not_before_s, not_after_s, uris };
-            UsedCertificate { usage, is_ca: false, file: String::new(), info }.warning_days(-left_s)
+            let info = CertificateInfo {
+                subject,
+                issuer,
+                serial,
+                not_before_s,
+                not_after_s,
+                uris,
+            };
+            UsedCertificate {
+                usage,
+                is_ca: false,
+                file: String::new(),
+                info,
+            }
+            .warning_days(-left_s)
         };
         assert_eq!(days("https", 30 * DAY_S + 1), None);
         for left in [30, 7, 1, 0] {
             assert_eq!(days("https", left * DAY_S), Some(left));
             assert_eq!(days("https", left * DAY_S - 1), Some(left));
         }
-        assert_eq!([days(AUTOMATIC, DAY_S), days(AUTOMATIC, DAY_S / 2)], [None, Some(1)]);
+        assert_eq!(
+            [days(AUTOMATIC, DAY_S), days(AUTOMATIC, DAY_S / 2)],
+            [None, Some(1)]
+        );
     }
 }

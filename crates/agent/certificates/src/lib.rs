@@ -54,7 +54,10 @@ impl AgentTls {
             }
             port => port?,
         };
-        if let Some(why) = port.own_fault().filter(|_| config.role.server && is_required) {
+        if let Some(why) = port
+            .own_fault()
+            .filter(|_| config.role.server && is_required)
+        {
             let running = self.port.borrow();
             if running.has_files() && running.own_fault().is_none() {
                 return Err(format!("other servers would refuse this one: {why}").into());
@@ -73,26 +76,40 @@ impl AgentTls {
     /// Every certificate that this agent shows or trusts.
     pub fn certificates(&self) -> Vec<UsedCertificate> {
         let automatic = expiry::of_auto_encrypt(&self.automatic);
-        self.of_files.borrow().iter().cloned().chain(automatic).collect()
+        self.of_files
+            .borrow()
+            .iter()
+            .cloned()
+            .chain(automatic)
+            .collect()
     }
 
     /// The CAs of connections between agents, in PEM form. This reads their files again, and takes
     /// nothing but certificates from them.
     pub fn configured_cas(&self) -> Vec<String> {
         let used = self.of_files.borrow().clone();
-        let cas = used.iter().filter(|used| used.is_ca && used.usage == expiry::INTERNAL_RPC);
+        let cas = used
+            .iter()
+            .filter(|used| used.is_ca && used.usage == expiry::INTERNAL_RPC);
         let mut files: Vec<_> = cas.map(|ca| Path::new(&ca.file)).collect();
         files.order();
         files.dedup();
         let texts: Vec<_> = files.into_iter().flat_map(read).collect();
-        let certificates = texts.iter().flat_map(|text| CertificateDer::pem_slice_iter(text));
-        certificates.flatten().map(|der| keys::to_pem("CERTIFICATE", &der)).collect()
+        let certificates = texts
+            .iter()
+            .flat_map(|text| CertificateDer::pem_slice_iter(text));
+        certificates
+            .flatten()
+            .map(|der| keys::to_pem("CERTIFICATE", &der))
+            .collect()
     }
 
     fn port_of(&self, config: &RuntimeConfig) -> Result<PortTls, Failure> {
         let (rpc, security) = (&config.rpc_tls, &config.security);
-        let (provider, files) =
-            (tls_provider(&rpc.files, "internal_rpc")?, TlsFiles::from(&rpc.files));
+        let (provider, files) = (
+            tls_provider(&rpc.files, "internal_rpc")?,
+            TlsFiles::from(&rpc.files),
+        );
         let gets_certificate = tribune_auth::agent_tokens::has_auto_encrypt(config);
         let own = match identity(&files)?.filter(|_| !gets_certificate) {
             Some(identity) => {
@@ -128,10 +145,13 @@ impl AgentTls {
 /// If the agent would not start, or its peers would refuse it.
 pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failure> {
     let unreadable = |it: &TlsListener| {
-        let mut paths =
-            [&it.ca_file, &it.ca_path, &it.cert_file, &it.key_file].into_iter().flatten();
+        let mut paths = [&it.ca_file, &it.ca_path, &it.cert_file, &it.key_file]
+            .into_iter()
+            .flatten();
         let path = paths.find(|path| !can_read(path))?;
-        Some(format!("cannot read {path:?} here, so the certificates were not checked"))
+        Some(format!(
+            "cannot read {path:?} here, so the certificates were not checked"
+        ))
     };
     let (tls, rpc, is_server) = (AgentTls::default(), &config.rpc_tls, config.role.server);
     let has_https = !config.network.https.is_empty();
@@ -141,7 +161,11 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     }
     if !rpc.is_required(is_server) {
         // The files may be meant for HTTPS alone.
-        let fault = tls.port_of(config).ok().filter(|_| is_server).and_then(|it| trial(&it, true));
+        let fault = tls
+            .port_of(config)
+            .ok()
+            .filter(|_| is_server)
+            .and_then(|it| trial(&it, true));
         return Ok(of_https
             .or(fault.map(|why| format!("servers will not use TLS with each other: {why}"))));
     }
@@ -150,7 +174,10 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     }
     // A client agent cannot know which CAs its servers trust.
     let is_single = config.role.bootstrap || config.role.bootstrap_expect == 1;
-    let (has_peers, port) = (!is_single || config.join.agents.len() > 1, tls.port_of(config)?);
+    let (has_peers, port) = (
+        !is_single || config.join.agents.len() > 1,
+        tls.port_of(config)?,
+    );
     match trial(&port, is_server).or_else(|| port.own_fault().filter(|_| is_server)) {
         Some(why) if is_server && has_peers => Err(why.into()),
         warning => Ok(warning.or(of_https)),

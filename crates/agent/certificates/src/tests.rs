@@ -83,11 +83,20 @@ fn clients_may_offer_either_version_of_http_1() {
 #[test]
 fn clients_are_checked_against_a_file_or_a_folder_of_roots() {
     let files = Files::new("clients");
-    let listener = TlsListener { verify_incoming: true, ..files.listener() };
+    let listener = TlsListener {
+        verify_incoming: true,
+        ..files.listener()
+    };
     assert!(complaint(&listener).starts_with("verify_incoming of tls.https needs ca_file"));
-    let file = TlsListener { ca_file: Some(files.0.join("ca.pem")), ..listener.clone() };
+    let file = TlsListener {
+        ca_file: Some(files.0.join("ca.pem")),
+        ..listener.clone()
+    };
     assert!(server(&file).is_ok());
-    let folder = TlsListener { ca_path: Some(files.0.join("cas")), ..listener };
+    let folder = TlsListener {
+        ca_path: Some(files.0.join("cas")),
+        ..listener
+    };
     assert!(server(&folder).is_ok());
 }
 
@@ -95,16 +104,46 @@ fn clients_are_checked_against_a_file_or_a_folder_of_roots() {
 fn invalid_tls_files_are_refused_with_their_names() {
     let files = Files::new("bad");
     let good = files.listener();
-    let none = TlsListener { cert_file: None, ..good.clone() };
+    let none = TlsListener {
+        cert_file: None,
+        ..good.clone()
+    };
     assert!(complaint(&none).starts_with("TLS for https needs cert_file and key_file"));
-    let nothing = TlsListener { key_file: None, ..none.clone() };
+    let nothing = TlsListener {
+        key_file: None,
+        ..none.clone()
+    };
     server(&nothing).unwrap();
-    let missing = TlsListener { cert_file: Some(files.0.join("no.pem")), ..good.clone() };
-    assert!(complaint(&missing).contains("no.pem"), "{}", complaint(&missing));
-    let swapped = TlsListener { cert_file: good.key_file.clone(), ..good.clone() };
-    assert!(complaint(&swapped).contains("it contains no certificate"), "{}", complaint(&swapped));
-    let other = TlsListener { key_file: Some(files.0.join("other.pem")), ..good.clone() };
-    assert!(complaint(&other).contains("other.pem"), "{}", complaint(&other));
-    let suites = TlsListener { cipher_suites: vec!["TLS_NONE".into()], ..good };
+    let missing = TlsListener {
+        cert_file: Some(files.0.join("no.pem")),
+        ..good.clone()
+    };
+    assert!(
+        complaint(&missing).contains("no.pem"),
+        "{}",
+        complaint(&missing)
+    );
+    let swapped = TlsListener {
+        cert_file: good.key_file.clone(),
+        ..good.clone()
+    };
+    assert!(
+        complaint(&swapped).contains("it contains no certificate"),
+        "{}",
+        complaint(&swapped)
+    );
+    let other = TlsListener {
+        key_file: Some(files.0.join("other.pem")),
+        ..good.clone()
+    };
+    assert!(
+        complaint(&other).contains("other.pem"),
+        "{}",
+        complaint(&other)
+    );
+    let suites = TlsListener {
+        cipher_suites: vec!["TLS_NONE".into()],
+        ..good
+    };
     assert!(complaint(&suites).contains("unsupported suite \"TLS_NONE\""));
 }

@@ -18,7 +18,10 @@ pub(super) enum ConnectError {
     NoAddress { host: String },
     /// With the last address that was tried.
     #[error("dial tcp {address}: connect: {}", io_text(.error))]
-    Unreachable { address: SocketAddr, error: io::Error },
+    Unreachable {
+        address: SocketAddr,
+        error: io::Error,
+    },
     #[error("{0}")]
     Tls(Cause),
 }
@@ -28,12 +31,16 @@ pub(super) async fn dial(address: &str, resolver: &Resolver) -> Result<TcpStream
     let found = resolver.find(address).await?;
     race::connect(found).await.map_err(|last| match last {
         Some((address, error)) => ConnectError::Unreachable { address, error },
-        None => ConnectError::NoAddress { host: host(address).to_owned() },
+        None => ConnectError::NoAddress {
+            host: host(address).to_owned(),
+        },
     })
 }
 
 /// The host of `host:port`, without the brackets of an IPv6 address.
 pub(super) fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+    host.strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'))
+        .unwrap_or(host)
 }

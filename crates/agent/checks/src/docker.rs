@@ -61,7 +61,9 @@ impl Default for Engine {
     fn default() -> Engine {
         let named = std::env::var_os(ENGINE_VARIABLE).filter(|address| !address.is_empty());
         let named = named.map(|address| address.to_string_lossy().into_owned());
-        Engine { address: named.unwrap_or(ENGINE_DEFAULT.to_owned()) }
+        Engine {
+            address: named.unwrap_or(ENGINE_DEFAULT.to_owned()),
+        }
     }
 }
 
@@ -69,7 +71,10 @@ impl Default for Engine {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EngineError {
     #[error("cannot reach the engine at {address}: {why}")]
-    Unreachable { address: String, why: TransportError },
+    Unreachable {
+        address: String,
+        why: TransportError,
+    },
     #[error(transparent)]
     InvalidRequest(hyper::http::Error),
     #[error("the engine hung up: {0}")]
@@ -108,12 +113,20 @@ pub(super) async fn probe(
 ) -> Result<ProbeOutcome, EngineError> {
     let mark = format!("{MARK}={:016x}", RandomState::new().hash_one(()));
     let exec = Exec::create(prober, &probe.container, &probe.args, &[&mark]).await?;
-    let mut run = Run { prober: prober.clone(), probe: probe.clone(), exec, mark: Some(mark) };
+    let mut run = Run {
+        prober: prober.clone(),
+        probe: probe.clone(),
+        exec,
+        mark: Some(mark),
+    };
     let mut parts = Parts::new(bytes_max);
     run.exec.start(prober, |bytes| parts.push(bytes)).await?;
     let state = run.exec.state(prober).await?;
     run.mark = None;
-    Ok(ProbeOutcome { status: of_exit_code(state.code), output: parts.tail.text() })
+    Ok(ProbeOutcome {
+        status: of_exit_code(state.code),
+        output: parts.tail.text(),
+    })
 }
 
 /// A program within a container, by its id with the engine.
@@ -141,7 +154,10 @@ impl Exec {
             json!({ "AttachStdout": true, "AttachStderr": true, "Cmd": args, "Env": variables });
         let path = format!("/containers/{container}/exec");
         let created = ask(prober, Method::POST, &path, program.to_string()).await?;
-        let id = created.get("Id").and_then(Json::as_str).ok_or(EngineError::NoExecId)?;
+        let id = created
+            .get("Id")
+            .and_then(Json::as_str)
+            .ok_or(EngineError::NoExecId)?;
         Ok(Exec(utf8_percent_encode(id, NON_ALPHANUMERIC).to_string()))
     }
 
@@ -152,7 +168,14 @@ impl Exec {
         take: impl FnMut(&[u8]),
     ) -> Result<(), EngineError> {
         let start = json!({ "Detach": false, "Tty": false }).to_string();
-        send(prober, Method::POST, &format!("/exec/{}/start", self.0), start, take).await
+        send(
+            prober,
+            Method::POST,
+            &format!("/exec/{}/start", self.0),
+            start,
+            take,
+        )
+        .await
     }
 
     async fn state(&self, prober: &SocketProber) -> Result<State, EngineError> {
@@ -163,7 +186,10 @@ impl Exec {
             number.and_then(|number| i32::try_from(number).ok())
         };
         Ok(State {
-            is_running: state.get("Running").and_then(Json::as_bool).unwrap_or_default(),
+            is_running: state
+                .get("Running")
+                .and_then(Json::as_bool)
+                .unwrap_or_default(),
             code: number("ExitCode"),
             process: number("Pid"),
         })
@@ -181,7 +207,9 @@ struct Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let (Some(mark), Ok(tasks)) = (self.mark.take(), Handle::try_current()) else { return };
+        let (Some(mark), Ok(tasks)) = (self.mark.take(), Handle::try_current()) else {
+            return;
+        };
         let (prober, probe, exec) = (self.prober.clone(), self.probe.clone(), self.exec.clone());
         let killing = async move {
             let killed = timeout(KILL_TIME_MAX, kill(&prober, &probe, &exec, &mark)).await;
@@ -223,10 +251,12 @@ async fn kill(
 /// False if the process of this machine with that id may be another one: the engine may run
 /// elsewhere, as in a virtual machine on a Mac.
 fn kill_here(id: i32, args: &[String]) -> bool {
-    Pid::from_raw(id).filter(|id| has_arguments(*id, args)).is_some_and(|id| {
-        let group = kill_process_group(id, Signal::KILL);
-        group.or_else(|_| kill_process(id, Signal::KILL)).is_ok()
-    })
+    Pid::from_raw(id)
+        .filter(|id| has_arguments(*id, args))
+        .is_some_and(|id| {
+            let group = kill_process_group(id, Signal::KILL);
+            group.or_else(|_| kill_process(id, Signal::KILL)).is_ok()
+        })
 }
 
 /// Sends a request to the engine, which answers with JSON.
@@ -253,12 +283,19 @@ async fn send(
     body: String,
     take: impl FnMut(&[u8]),
 ) -> Result<(), EngineError> {
-    let request = Request::builder().method(method).uri(path).header(HOST, "docker");
-    let request = request.header(CONTENT_TYPE, "application/json").body(Full::from(body));
+    let request = Request::builder()
+        .method(method)
+        .uri(path)
+        .header(HOST, "docker");
+    let request = request
+        .header(CONTENT_TYPE, "application/json")
+        .body(Full::from(body));
     let request = request.map_err(EngineError::InvalidRequest)?;
     let stream = connect(prober).await;
-    let stream = stream
-        .map_err(|why| EngineError::Unreachable { address: prober.engine.address.clone(), why })?;
+    let stream = stream.map_err(|why| EngineError::Unreachable {
+        address: prober.engine.address.clone(),
+        why,
+    })?;
     let sent = http::send(stream, request, async |response| read(response, take).await).await;
     sent?
 }
@@ -266,13 +303,18 @@ async fn send(
 async fn connect(prober: &SocketProber) -> Result<Box<dyn Stream>, TransportError> {
     let address = &prober.engine.address;
     if let Some(path) = address.strip_prefix("unix://") {
-        let stream = UnixStream::connect(path).await.map_err(TransportError::Socket)?;
+        let stream = UnixStream::connect(path)
+            .await
+            .map_err(TransportError::Socket)?;
         return Ok(Box::new(stream));
     }
     let Some(address) = address.strip_prefix("tcp://") else {
         return Err(TransportError::UnknownScheme);
     };
-    prober.connect(address.trim_end_matches('/'), None, false).await.map_err(TransportError::Tcp)
+    prober
+        .connect(address.trim_end_matches('/'), None, false)
+        .await
+        .map_err(TransportError::Tcp)
 }
 
 async fn read(
@@ -283,15 +325,26 @@ async fn read(
     let mut body = response.into_body();
     let mut complaint = Vec::new();
     while let Some(frame) = body.frame().await {
-        let Ok(data) = frame?.into_data() else { continue };
-        if status.is_success() { take(&data) } else { keep(&mut complaint, &data) }
+        let Ok(data) = frame?.into_data() else {
+            continue;
+        };
+        if status.is_success() {
+            take(&data)
+        } else {
+            keep(&mut complaint, &data)
+        }
     }
     if status.is_success() {
         return Ok(());
     }
     let said: Option<Json> = serde_json::from_slice(&complaint).ok();
-    let message = said.as_ref().and_then(|said| said.get("message")).and_then(Json::as_str);
-    Err(message.map_or(EngineError::Status(status), |text| EngineError::Refused(text.to_owned())))
+    let message = said
+        .as_ref()
+        .and_then(|said| said.get("message"))
+        .and_then(Json::as_str);
+    Err(message.map_or(EngineError::Status(status), |text| {
+        EngineError::Refused(text.to_owned())
+    }))
 }
 
 /// Joins the program's output, which the engine sends in parts.
@@ -303,7 +356,11 @@ struct Parts {
 
 impl Parts {
     fn new(bytes_max: usize) -> Parts {
-        Parts { tail: Tail::new(bytes_max), head: Vec::new(), left: 0 }
+        Parts {
+            tail: Tail::new(bytes_max),
+            head: Vec::new(),
+            left: 0,
+        }
     }
 
     fn push(&mut self, mut bytes: &[u8]) {
@@ -316,7 +373,9 @@ impl Parts {
                 if let [_, _, _, _, length @ ..] = self.head.as_slice()
                     && self.head.len() == PART_HEAD_BYTES
                 {
-                    self.left = length.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
+                    self.left = length
+                        .iter()
+                        .fold(0, |sum, byte| sum << 8 | usize::from(*byte));
                     self.head.clear();
                 }
                 continue;

@@ -37,7 +37,9 @@ pub(super) fn question(service: &str) -> Vec<u8> {
 /// If it is compressed, incomplete, or another message.
 pub(super) fn answer(framed: &[u8]) -> Result<&'static str, GrpcError> {
     let malformed = || error(13, "malformed answer to the health check");
-    let (prefix, message) = framed.split_first_chunk::<PREFIX_BYTES>().ok_or_else(malformed)?;
+    let (prefix, message) = framed
+        .split_first_chunk::<PREFIX_BYTES>()
+        .ok_or_else(malformed)?;
     let [flag, length @ ..] = *prefix;
     if flag != 0 || usize::try_from(u32::from_be_bytes(length)) != Ok(message.len()) {
         return Err(malformed());
@@ -94,7 +96,10 @@ pub(super) struct GrpcError {
 }
 
 pub(super) fn error(code: u32, message: &str) -> GrpcError {
-    GrpcError { code, message: message.to_owned() }
+    GrpcError {
+        code,
+        message: message.to_owned(),
+    }
 }
 
 fn code_name(code: u32) -> &'static str {

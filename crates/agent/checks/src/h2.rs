@@ -27,8 +27,12 @@ pub(super) async fn ping(probe: &TcpProbe, prober: &SocketProber) -> Result<Prob
     let stream = stream.map_err(|why| format!("Failed to dial to {address}: {why}"))?;
     // The connection ends once all its senders are dropped, so this one must live.
     let (_sender, mut connection) = client::handshake(stream).await.map_err(failed)?;
-    let mut pings = connection.ping_pong().ok_or("HTTP/2 ping failed: pings are not available")?;
-    drive(connection, pings.ping(Ping::opaque())).await.map_err(failed)?;
+    let mut pings = connection
+        .ping_pong()
+        .ok_or("HTTP/2 ping failed: pings are not available")?;
+    drive(connection, pings.ping(Ping::opaque()))
+        .await
+        .map_err(failed)?;
     Ok(passing(format!("HTTP/2 ping {address}: Success")))
 }
 
@@ -49,7 +53,9 @@ async fn ask(probe: &GrpcProbe, prober: &SocketProber) -> Result<&'static str, G
         let why = format!("transport: Error while dialing: {why}");
         grpc_health::error(14, &format!("connection error: desc = {why:?}"))
     };
-    let stream = prober.connect(&probe.address, probe.tls.as_ref(), true).await;
+    let stream = prober
+        .connect(&probe.address, probe.tls.as_ref(), true)
+        .await;
     let connected = client::handshake(stream.map_err(unavailable)?).await;
     let (sender, connection) = connected.map_err(broken)?;
     drive(connection, exchange(sender, probe)).await
@@ -60,7 +66,9 @@ async fn exchange(
     probe: &GrpcProbe,
 ) -> Result<&'static str, GrpcError> {
     let mut sender = sender.ready().await.map_err(broken)?;
-    let (response, mut body) = sender.send_request(request(probe)?, false).map_err(broken)?;
+    let (response, mut body) = sender
+        .send_request(request(probe)?, false)
+        .map_err(broken)?;
     let question = Bytes::from(grpc_health::question(&probe.service));
     body.send_data(question, true).map_err(broken)?;
     let response = response.await.map_err(broken)?;
@@ -84,8 +92,10 @@ fn request(probe: &GrpcProbe) -> Result<Request<()>, GrpcError> {
 
 async fn judge(response: Response<RecvStream>) -> Result<&'static str, GrpcError> {
     if response.status() != StatusCode::OK {
-        let text =
-            format!("unexpected HTTP status code received from server: {}", response.status());
+        let text = format!(
+            "unexpected HTTP status code received from server: {}",
+            response.status()
+        );
         return Err(grpc_health::error(14, &text));
     }
     // Without a message, the status may be in the head.

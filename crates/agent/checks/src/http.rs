@@ -74,7 +74,11 @@ pub(super) enum RequestError {
 /// An error in the format of Go's client: the method with a capital letter, and the URL.
 pub(super) fn failure(probe: &HttpProbe, why: &RequestError) -> String {
     let mut letters = probe.method.chars();
-    let mut method: String = letters.by_ref().take(1).flat_map(char::to_uppercase).collect();
+    let mut method: String = letters
+        .by_ref()
+        .take(1)
+        .flat_map(char::to_uppercase)
+        .collect();
     method.extend(letters.flat_map(char::to_lowercase));
     format!("{method} \"{}\": {why}", url::printed(&probe.url))
 }
@@ -113,7 +117,11 @@ pub(super) async fn probe(
         // Once withheld, secrets stay so: another host may have chosen the way back.
         if carries != Carries::NoSecrets {
             let is_inside = url::is_within(to.host(), first.host());
-            carries = if is_inside { Carries::NoHost } else { Carries::NoSecrets };
+            carries = if is_inside {
+                Carries::NoHost
+            } else {
+                Carries::NoSecrets
+            };
         }
         let keeps_method = matches!(answer.code.as_u16(), 307 | 308);
         if !keeps_method && method != Method::HEAD {
@@ -178,10 +186,14 @@ async fn exchange(
     if prober.is_for_webhooks {
         *request.uri_mut() = format!("{}://{}{}", to.scheme(), to.authority, to.path).parse()?;
         let tls = || prober.trust.config(probe.tls.skip_verify, false);
-        let exchange = outside::open(request, tls).await.map_err(RequestError::Webhook)?;
+        let exchange = outside::open(request, tls)
+            .await
+            .map_err(RequestError::Webhook)?;
         return Ok(read(probe, exchange.response, limits).await);
     }
-    let stream = prober.connect(&to.address(), to.is_tls.then_some(&probe.tls), false).await?;
+    let stream = prober
+        .connect(&to.address(), to.is_tls.then_some(&probe.tls), false)
+        .await?;
     let read = async |response| read(probe, response, limits).await;
     send(stream, request, read).await.map_err(broken)
 }
@@ -196,7 +208,10 @@ pub(super) async fn send<T>(
     builder.max_buf_size(HEAD_BYTES_MAX);
     let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
     let request = request.map(request_body);
-    drive(connection, async move { Ok(read(sender.send_request(request).await?).await) }).await
+    drive(connection, async move {
+        Ok(read(sender.send_request(request).await?).await)
+    })
+    .await
 }
 
 fn broken(error: hyper::Error) -> RequestError {
@@ -226,7 +241,10 @@ fn request(
         HeaderValue::from_str(to.authority.as_str()).map_err(|_| RequestError::InvalidHost)?;
     headers.insert(header::HOST, host);
     if let Some(user) = &to.user {
-        let basic = format!("Basic {}", STANDARD.encode(Vec::from_iter(percent_decode_str(user))));
+        let basic = format!(
+            "Basic {}",
+            STANDARD.encode(Vec::from_iter(percent_decode_str(user)))
+        );
         headers.insert(header::AUTHORIZATION, HeaderValue::from_str(&basic)?);
     }
     for (name, values) in &probe.headers {
@@ -256,16 +274,27 @@ async fn read(probe: &HttpProbe, response: Response<Incoming>, limits: BodyLimit
         Some(value) => String::from_utf8_lossy(value.as_bytes()).into_owned(),
         None => code.canonical_reason().unwrap_or_default().to_owned(),
     };
-    let mut answer = Answer { code, reason, location, body: Vec::new() };
+    let mut answer = Answer {
+        code,
+        reason,
+        location,
+        body: Vec::new(),
+    };
     let mut body = response.into_body();
     let mut bytes = 0;
     let read = async {
         while bytes < BODY_BYTES_MAX {
-            let Some(Ok(frame)) = body.frame().await else { break };
-            let Ok(data) = frame.into_data() else { continue };
+            let Some(Ok(frame)) = body.frame().await else {
+                break;
+            };
+            let Ok(data) = frame.into_data() else {
+                continue;
+            };
             bytes += data.len();
             let room = limits.bytes_max.saturating_sub(answer.body.len());
-            answer.body.extend_from_slice(data.get(..room).unwrap_or(&data));
+            answer
+                .body
+                .extend_from_slice(data.get(..room).unwrap_or(&data));
         }
     };
     let _ = tokio::time::timeout_at(limits.end, read).await;
@@ -283,5 +312,8 @@ fn judge(probe: &HttpProbe, answer: &Answer) -> ProbeOutcome {
     };
     let (method, url, code) = (&probe.method, &probe.url, code.as_u16());
     let body = String::from_utf8_lossy(&answer.body);
-    ProbeOutcome { status, output: format!("HTTP {method} {url}: {code} {reason} Output: {body}") }
+    ProbeOutcome {
+        status,
+        output: format!("HTTP {method} {url}: {code} {reason} Output: {body}"),
+    }
 }

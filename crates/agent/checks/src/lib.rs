@@ -49,7 +49,10 @@ pub struct SocketProber {
 impl SocketProber {
     /// For the HTTP handlers of watches. They follow redirects as checks do.
     pub fn for_webhooks() -> SocketProber {
-        SocketProber { is_for_webhooks: true, ..SocketProber::default() }
+        SocketProber {
+            is_for_webhooks: true,
+            ..SocketProber::default()
+        }
     }
 
     /// A prober that trusts these roots and shows this certificate.
@@ -57,7 +60,10 @@ impl SocketProber {
     /// # Errors
     /// If a file cannot be read or holds nothing of use.
     pub fn with_files(files: &TlsFiles) -> Result<SocketProber, TlsError> {
-        Ok(SocketProber { trust: Arc::new(tls::Trust::load(files)?), ..SocketProber::default() })
+        Ok(SocketProber {
+            trust: Arc::new(tls::Trust::load(files)?),
+            ..SocketProber::default()
+        })
     }
 
     /// The same, but no check leads to a link-local address, or by a redirect to another host.
@@ -84,15 +90,27 @@ impl SocketProber {
                 let body = http::BodyLimits { bytes_max, end };
                 let overdue = critical(http::failure(probe, &http::RequestError::Overdue));
                 let failed = |why| http::failure(probe, &why);
-                (&probe.url, overdue, Box::pin(http::probe(probe, self, body).map_err(failed)))
+                (
+                    &probe.url,
+                    overdue,
+                    Box::pin(http::probe(probe, self, body).map_err(failed)),
+                )
             }
             ProbeSpec::Tcp(probe) => {
                 let overdue = critical(format!("dial tcp {}: i/o timeout", probe.address));
-                (&probe.address, overdue, Box::pin(self.tcp(probe).map_err(|why| why.to_string())))
+                (
+                    &probe.address,
+                    overdue,
+                    Box::pin(self.tcp(probe).map_err(|why| why.to_string())),
+                )
             }
             ProbeSpec::Udp(address) => {
                 let probing = udp::probe(address, &self.resolver, request.timeout / 2);
-                (address, udp::success(address), Box::pin(probing.map_err(|why| why.to_string())))
+                (
+                    address,
+                    udp::success(address),
+                    Box::pin(probing.map_err(|why| why.to_string())),
+                )
             }
             ProbeSpec::Grpc(probe) => {
                 let overdue =
@@ -114,11 +132,16 @@ impl SocketProber {
         let ended = timeout_at(end, probing).await.unwrap_or(Ok(overdue));
         let ProbeOutcome { status, output } = ended.unwrap_or_else(critical);
         // Every client can read the output.
-        ProbeOutcome { status, output: url::hide_password(target, output) }
+        ProbeOutcome {
+            status,
+            output: url::hide_password(target, output),
+        }
     }
 
     async fn tcp(&self, probe: &TcpProbe) -> Result<ProbeOutcome, ConnectError> {
-        let mut stream = self.connect(&probe.address, probe.tls.as_ref(), false).await?;
+        let mut stream = self
+            .connect(&probe.address, probe.tls.as_ref(), false)
+            .await?;
         // Without the end of TLS the checked program reports an error at every check.
         let _ = stream.shutdown().await;
         Ok(passing(format!("TCP connect {}: Success", probe.address)))
@@ -132,8 +155,13 @@ impl SocketProber {
         is_h2: bool,
     ) -> Result<Box<dyn Stream>, ConnectError> {
         let stream: Box<dyn Stream> = Box::new(dial::dial(address, &self.resolver).await?);
-        let Some(settings) = tls else { return Ok(stream) };
-        let wrapped = self.trust.wrap(stream, dial::host(address), settings, is_h2).await;
+        let Some(settings) = tls else {
+            return Ok(stream);
+        };
+        let wrapped = self
+            .trust
+            .wrap(stream, dial::host(address), settings, is_h2)
+            .await;
         Ok(Box::new(wrapped.map_err(ConnectError::Tls)?))
     }
 }
@@ -150,11 +178,17 @@ async fn drive<W: Future>(connection: impl Future, work: W) -> W::Output {
 }
 
 fn passing(output: String) -> ProbeOutcome {
-    ProbeOutcome { status: CheckStatus::Passing, output }
+    ProbeOutcome {
+        status: CheckStatus::Passing,
+        output,
+    }
 }
 
 fn critical(output: String) -> ProbeOutcome {
-    ProbeOutcome { status: CheckStatus::Critical, output }
+    ProbeOutcome {
+        status: CheckStatus::Critical,
+        output,
+    }
 }
 
 #[cfg(test)]

@@ -14,13 +14,19 @@ pub(super) struct Tail {
 impl Tail {
     /// Keeps at most this many bytes.
     pub fn new(bytes_max: usize) -> Tail {
-        Tail { bytes_max, kept: VecDeque::new(), total: 0 }
+        Tail {
+            bytes_max,
+            kept: VecDeque::new(),
+            total: 0,
+        }
     }
 
     /// Adds a part of the stream.
     pub fn push(&mut self, bytes: &[u8]) {
         self.total = self.total.saturating_add(bytes.len());
-        let end = bytes.get(bytes.len().saturating_sub(self.bytes_max)..).unwrap_or_default();
+        let end = bytes
+            .get(bytes.len().saturating_sub(self.bytes_max)..)
+            .unwrap_or_default();
         let surplus = (self.kept.len() + end.len()).saturating_sub(self.bytes_max);
         self.kept.drain(..surplus.min(self.kept.len()));
         self.kept.extend(end);
@@ -31,7 +37,11 @@ impl Tail {
         let bytes: Vec<u8> = self.kept.iter().copied().collect();
         let text = String::from_utf8_lossy(&bytes);
         if self.total > self.kept.len() {
-            format!("Captured {} of {} bytes\n...\n{text}", self.kept.len(), self.total)
+            format!(
+                "Captured {} of {} bytes\n...\n{text}",
+                self.kept.len(),
+                self.total
+            )
         } else {
             text.into_owned()
         }

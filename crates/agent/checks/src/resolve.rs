@@ -101,7 +101,10 @@ fn with_interface(host: &str, port: u16) -> Option<SocketAddr> {
 impl Default for Resolver {
     fn default() -> Resolver {
         Resolver::asking(|host| {
-            Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect())
+            Ok((host, 0)
+                .to_socket_addrs()?
+                .map(|address| address.ip())
+                .collect())
         })
     }
 }
@@ -124,13 +127,18 @@ impl Resolver {
         if host.contains(':') && !host.starts_with('[') {
             return Err(ResolveError::TooManyColons(address.to_owned()));
         }
-        let port: u16 = port.parse().map_err(|_| ResolveError::InvalidPort(address.to_owned()))?;
+        let port: u16 = port
+            .parse()
+            .map_err(|_| ResolveError::InvalidPort(address.to_owned()))?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if let Some(scoped) = with_interface(host, port) {
             return Ok(vec![scoped]);
         }
         let found = self.lookup(host).await?;
-        Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+        Ok(found
+            .into_iter()
+            .map(|ip| SocketAddr::new(ip, port))
+            .collect())
     }
 
     pub fn asking(
@@ -146,11 +154,18 @@ impl Resolver {
 
     async fn lookup(&self, host: &str) -> Result<Vec<IpAddr>, ResolveError> {
         let host = if host.is_empty() { "localhost" } else { host };
-        let failed = |why| ResolveError::Lookup { host: host.to_owned(), why };
-        let mut found = self.question(host).ok_or_else(|| failed(LookupError::Overloaded))?;
+        let failed = |why| ResolveError::Lookup {
+            host: host.to_owned(),
+            why,
+        };
+        let mut found = self
+            .question(host)
+            .ok_or_else(|| failed(LookupError::Overloaded))?;
         // The sender is gone if the resolver was dropped or its thread panicked.
-        let found =
-            found.wait_for(Option::is_some).await.map_err(|_| failed(LookupError::UnknownHost))?;
+        let found = found
+            .wait_for(Option::is_some)
+            .await
+            .map_err(|_| failed(LookupError::UnknownHost))?;
         match found.as_ref() {
             Some(Ok(found)) if !found.is_empty() => Ok(found.clone()),
             Some(Err(why)) => Err(failed(why.clone())),
@@ -162,7 +177,10 @@ impl Resolver {
     /// under way.
     fn question(&self, host: &str) -> Option<watch::Receiver<Option<Found>>> {
         let now = Instant::now();
-        let mut questions = self.questions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut questions = self
+            .questions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let Questions { by_host, tasks } = &mut *questions;
         if let Some(question) = by_host.get(host).filter(|question| question.is_usable(now)) {
             return Some(question.found.clone());
@@ -175,8 +193,19 @@ impl Resolver {
             by_host.retain(|_, question| question.is_usable(now));
         }
         let (answer, found) = watch::channel(None);
-        by_host.insert(host.to_owned(), Question { started: now, found: found.clone() });
-        let asking = ask(self.system.clone(), self.threads.clone(), host.to_owned(), answer);
+        by_host.insert(
+            host.to_owned(),
+            Question {
+                started: now,
+                found: found.clone(),
+            },
+        );
+        let asking = ask(
+            self.system.clone(),
+            self.threads.clone(),
+            host.to_owned(),
+            answer,
+        );
         tasks.spawn(asking.boxed());
         Some(found)
     }
@@ -199,7 +228,9 @@ async fn ask(
     host: String,
     answer: watch::Sender<Option<Found>>,
 ) {
-    let Ok(permit) = threads.acquire_owned().await else { return };
+    let Ok(permit) = threads.acquire_owned().await else {
+        return;
+    };
     let work = tokio::task::spawn_blocking(move || {
         // The permit is held until the system has answered.
         let _permit = permit;
@@ -207,7 +238,9 @@ async fn ask(
         found.truncate(ADDRESSES_MAX);
         Ok(found)
     });
-    let found = work.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+    let found = work
+        .await
+        .unwrap_or_else(|error| Err(io::Error::other(error)));
     answer.send_replace(Some(found.map_err(|error| why(&error))));
 }
 
@@ -245,7 +278,11 @@ mod tests {
     #[tokio::test]
     async fn the_answer_of_the_system_resolver_gets_the_port() {
         let found = Resolver::default().find("localhost:1").await.unwrap();
-        assert!(found.iter().all(|address| address.ip().is_loopback() && address.port() == 1));
+        assert!(
+            found
+                .iter()
+                .all(|address| address.ip().is_loopback() && address.port() == 1)
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -304,7 +341,10 @@ mod tests {
         });
         let (one, other) = tokio::join!(resolver.find("a:1"), resolver.find("a:1"));
         let expected = "lookup a: no such host";
-        assert_eq!([one, other].map(|found| found.unwrap_err().to_string()), [expected; 2]);
+        assert_eq!(
+            [one, other].map(|found| found.unwrap_err().to_string()),
+            [expected; 2]
+        );
         resolver.find("a:1").await.unwrap();
     }
 
@@ -318,11 +358,19 @@ mod tests {
             (&format!("[fe80::1%{loopback}]:80"), Ok("[fe80::1%1]:80")),
             (&format!("[fe80::1%25{loopback}]:80"), Ok("[fe80::1%1]:80")),
             ("nowhere", Err("address nowhere: missing port in address")),
-            ("::1:80:", Err("address ::1:80:: too many colons in address")),
-            ("localhost:99999", Err("address localhost:99999: invalid port")),
+            (
+                "::1:80:",
+                Err("address ::1:80:: too many colons in address"),
+            ),
+            (
+                "localhost:99999",
+                Err("address localhost:99999: invalid port"),
+            ),
         ] {
             let found = resolver.find(address).await;
-            let first = found.map(|all| all[0].to_string()).map_err(|why| why.to_string());
+            let first = found
+                .map(|all| all[0].to_string())
+                .map_err(|why| why.to_string());
             let expected = expected.map(str::to_owned).map_err(str::to_owned);
             assert_eq!(first, expected, "{address}");
         }
@@ -333,12 +381,21 @@ mod tests {
     async fn link_local_addresses_can_be_refused_in_every_spelling() {
         let (near, far) = (IpAddr::from([169, 254, 7, 7]), IpAddr::from([192, 0, 2, 1]));
         let mut resolver = Resolver::asking(move |host| {
-            Ok(if host == "both" { vec![near, far] } else { vec![near] })
+            Ok(if host == "both" {
+                vec![near, far]
+            } else {
+                vec![near]
+            })
         });
         assert_eq!(resolver.find("name:80").await, Ok(vec![(near, 80).into()]));
         resolver.refuses_link_local = true;
         assert_eq!(resolver.find("both:80").await, Ok(vec![(far, 80).into()]));
-        for address in ["name:80", "169.254.7.7:80", "[::ffff:169.254.7.7]:80", "[fe80::7%1]:80"] {
+        for address in [
+            "name:80",
+            "169.254.7.7:80",
+            "[::ffff:169.254.7.7]:80",
+            "[fe80::7%1]:80",
+        ] {
             let error = resolver.find(address).await.unwrap_err();
             assert!(error.to_string().contains("link-local"), "{address}");
         }

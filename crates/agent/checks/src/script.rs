@@ -22,12 +22,17 @@ pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutc
     let mut tail = Tail::new(bytes_max);
     let ended =
         tribune_subprocess::run(command, b"", Duration::MAX, |bytes| tail.push(bytes)).await;
-    let status = ended.map_err(|error| refused(name, &error))?.ok_or("it did not exit")?;
+    let status = ended
+        .map_err(|error| refused(name, &error))?
+        .ok_or("it did not exit")?;
     let mut output = tail.text();
     if let Some(signal) = status.signal().filter(|_| output.is_empty()) {
         output = format!("signal: {signal}");
     }
-    Ok(ProbeOutcome { status: of_exit_code(status.code()), output })
+    Ok(ProbeOutcome {
+        status: of_exit_code(status.code()),
+        output,
+    })
 }
 
 /// Source: transcripts/agent/runs.txt for a path; the system looks for a name in PATH.

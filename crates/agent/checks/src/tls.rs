@@ -27,7 +27,11 @@ impl Trust {
     /// Reads the agent's own files.
     pub fn load(files: &TlsFiles) -> Result<Trust, TlsError> {
         let server_name = files.server_name.clone().unwrap_or_default();
-        Ok(Trust { credentials: Credentials::load(files)?, server_name, ..Trust::default() })
+        Ok(Trust {
+            credentials: Credentials::load(files)?,
+            server_name,
+            ..Trust::default()
+        })
     }
 
     /// Starts TLS on a connection to `host`, for HTTP/2 or for anything else.
@@ -57,6 +61,8 @@ impl Trust {
             Arc::new(config)
         };
         let number = usize::from(skip_verify) + 2 * usize::from(is_h2);
-        self.configs.get(number).map_or_else(make, |cell| cell.get_or_init(make).clone())
+        self.configs
+            .get(number)
+            .map_or_else(make, |cell| cell.get_or_init(make).clone())
     }
 }

@@ -28,7 +28,12 @@ pub(super) enum UdpError {
     Dial { to: SocketAddr, error: io::Error },
     /// The verb is `read` or `write`.
     #[error("{verb} udp {from}->{to}: {verb}: {}", io_text(.error))]
-    Exchange { verb: &'static str, from: SocketAddr, to: SocketAddr, error: io::Error },
+    Exchange {
+        verb: &'static str,
+        from: SocketAddr,
+        to: SocketAddr,
+        error: io::Error,
+    },
 }
 
 /// Sends a datagram and waits for the answer or a refusal. Silence of the target passes, but not
@@ -39,8 +44,12 @@ pub(super) async fn probe(
     resolver: &Resolver,
     lookup_time_max: Duration,
 ) -> Result<ProbeOutcome, UdpError> {
-    let overdue = |_| UdpError::LookupTimedOut { host: host(address).to_owned() };
-    let found = timeout(lookup_time_max, resolver.find(address)).await.map_err(overdue)??;
+    let overdue = |_| UdpError::LookupTimedOut {
+        host: host(address).to_owned(),
+    };
+    let found = timeout(lookup_time_max, resolver.find(address))
+        .await
+        .map_err(overdue)??;
     let mut first_failure = None;
     for target in targets(&found) {
         match exchange(target).await {
@@ -56,14 +65,29 @@ pub(super) fn success(address: &str) -> ProbeOutcome {
 }
 
 async fn exchange(to: SocketAddr) -> Result<(), UdpError> {
-    let any = if to.is_ipv4() { IpAddr::from([0; 4]) } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any = if to.is_ipv4() {
+        IpAddr::from([0; 4])
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     let dialled = |error| UdpError::Dial { to, error };
     let socket = UdpSocket::bind((any, 0)).await.map_err(dialled)?;
     socket.connect(to).await.map_err(dialled)?;
     let from = socket.local_addr().map_err(dialled)?;
-    let failed = |verb, error| UdpError::Exchange { verb, from, to, error };
-    socket.send(&[]).await.map_err(|error| failed("write", error))?;
-    socket.recv(&mut [0; 1]).await.map_err(|error| failed("read", error))?;
+    let failed = |verb, error| UdpError::Exchange {
+        verb,
+        from,
+        to,
+        error,
+    };
+    socket
+        .send(&[])
+        .await
+        .map_err(|error| failed("write", error))?;
+    socket
+        .recv(&mut [0; 1])
+        .await
+        .map_err(|error| failed("read", error))?;
     Ok(())
 }
 
@@ -79,7 +103,10 @@ mod tests {
         let (resolver, _held) = hanging();
         let probe = probe("dead.example:53", &resolver, LIMIT);
         let (found, ()) = tokio::join!(probe, tokio::time::advance(LIMIT));
-        assert_eq!(found.unwrap_err().to_string(), "dial udp: lookup dead.example: i/o timeout");
+        assert_eq!(
+            found.unwrap_err().to_string(),
+            "dial udp: lookup dead.example: i/o timeout"
+        );
     }
 
     #[tokio::test]
@@ -87,7 +114,10 @@ mod tests {
         let both = [Ipv6Addr::LOCALHOST.into(), IpAddr::from([127, 0, 0, 1])];
         let resolver = Resolver::asking(move |_| Ok(both.to_vec()));
         // A machine may lack IPv6.
-        for target in both.into_iter().filter_map(|ip| std::net::UdpSocket::bind((ip, 0)).ok()) {
+        for target in both
+            .into_iter()
+            .filter_map(|ip| std::net::UdpSocket::bind((ip, 0)).ok())
+        {
             let address = format!("both:{}", target.local_addr().unwrap().port());
             target.set_read_timeout(Some(LIMIT)).unwrap();
             let echo = std::thread::spawn(move || {
@@ -107,7 +137,12 @@ mod tests {
         let refusing = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         refusing.connect(refusing.local_addr().unwrap()).unwrap();
         let port = refusing.local_addr().unwrap().port();
-        let error = probe(&format!("both:{port}"), &resolver, LIMIT).await.unwrap_err();
-        assert!(error.to_string().contains(&format!("[::1]:{port}: ")), "{error}");
+        let error = probe(&format!("both:{port}"), &resolver, LIMIT)
+            .await
+            .unwrap_err();
+        assert!(
+            error.to_string().contains(&format!("[::1]:{port}: ")),
+            "{error}"
+        );
     }
 }

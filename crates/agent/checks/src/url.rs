@@ -59,7 +59,9 @@ pub(super) fn hide_password(url: &str, text: String) -> String {
         None => text,
         Some(password) => [password.to_owned(), printed(password)]
             .iter()
-            .fold(text, |text, password| text.replace(&format!(":{password}@"), ":***@")),
+            .fold(text, |text, password| {
+                text.replace(&format!(":{password}@"), ":***@")
+            }),
     }
 }
 
@@ -79,7 +81,9 @@ fn password(url: &str) -> Option<&str> {
             rest.rsplit_once('@')?
         }
     };
-    user.split_once(':').map(|(_, password)| password).filter(|password| !password.is_empty())
+    user.split_once(':')
+        .map(|(_, password)| password)
+        .filter(|password| !password.is_empty())
 }
 
 /// Parses an absolute URL. The error does not contain the URL.
@@ -103,11 +107,19 @@ pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
     }
     let authority =
         Authority::from_str(authority).map_err(|_| UrlError::InvalidHost(authority.to_owned()))?;
-    let port = authority.as_str().strip_prefix(authority.host()).unwrap_or_default();
+    let port = authority
+        .as_str()
+        .strip_prefix(authority.host())
+        .unwrap_or_default();
     if port.len() > 1 && authority.port_u16().is_none() {
         return Err(UrlError::InvalidPort(port.to_owned()));
     }
-    Ok(Url { is_tls, user, authority, path: request_path(path) })
+    Ok(Url {
+        is_tls,
+        user,
+        authority,
+        path: request_path(path),
+    })
 }
 
 /// The target of a redirection from `base` to `location`.
@@ -128,14 +140,21 @@ pub(super) fn join(base: &Url, location: &str) -> Result<Url, UrlError> {
         let folder = base_path.rsplit_once('/').map_or("", |(folder, _)| folder);
         format!("{folder}/{location}")
     };
-    Ok(Url { path: request_path(&path), ..base.clone() })
+    Ok(Url {
+        path: request_path(&path),
+        ..base.clone()
+    })
 }
 
 /// True if a host equals a domain or is a subdomain of it.
 pub(super) fn is_within(host: &str, domain: &str) -> bool {
     let (host, domain) = (host.to_ascii_lowercase(), domain.to_ascii_lowercase());
-    let is_address = [&host, &domain].into_iter().any(|name| name.parse::<IpAddr>().is_ok());
-    let below = host.strip_suffix(&domain).is_some_and(|rest| rest.ends_with('.'));
+    let is_address = [&host, &domain]
+        .into_iter()
+        .any(|name| name.parse::<IpAddr>().is_ok());
+    let below = host
+        .strip_suffix(&domain)
+        .is_some_and(|rest| rest.ends_with('.'));
     host == domain || (below && !is_address && !host.contains([':', '%']))
 }
 
@@ -146,7 +165,10 @@ impl Url {
 
     /// Host and port to connect to.
     pub fn address(&self) -> String {
-        let port = self.authority.port_u16().unwrap_or(if self.is_tls { 443 } else { 80 });
+        let port = self
+            .authority
+            .port_u16()
+            .unwrap_or(if self.is_tls { 443 } else { 80 });
         format!("{}:{port}", self.host())
     }
 
@@ -162,10 +184,16 @@ pub(super) fn printed(text: &str) -> String {
 }
 
 fn split_scheme(text: &str) -> (&str, &str) {
-    let Some((scheme, rest)) = text.split_once(':') else { return ("", text) };
+    let Some((scheme, rest)) = text.split_once(':') else {
+        return ("", text);
+    };
     let starts = scheme.starts_with(|symbol: char| symbol.is_ascii_alphabetic());
     let in_scheme = |symbol: char| symbol.is_ascii_alphanumeric() || "+-.".contains(symbol);
-    if starts && scheme.chars().all(in_scheme) { (scheme, rest) } else { ("", text) }
+    if starts && scheme.chars().all(in_scheme) {
+        (scheme, rest)
+    } else {
+        ("", text)
+    }
 }
 
 /// A path with its query for a request line, with dots resolved and without a fragment.
@@ -195,9 +223,15 @@ mod tests {
     use super::*;
 
     fn parts(text: &str) -> Result<String, String> {
-        parse(text)
-            .map_err(|why| why.to_string())
-            .map(|url| format!("{} {} {} {}", url.scheme(), url.address(), url.authority, url.path))
+        parse(text).map_err(|why| why.to_string()).map(|url| {
+            format!(
+                "{} {} {} {}",
+                url.scheme(),
+                url.address(),
+                url.authority,
+                url.path
+            )
+        })
     }
 
     #[test]
@@ -261,8 +295,13 @@ mod tests {
             ("https://o/x", "https o:443 o /x"),
         ] {
             let url = join(&base, location).unwrap();
-            let found =
-                format!("{} {} {} {}", url.scheme(), url.address(), url.authority, url.path);
+            let found = format!(
+                "{} {} {} {}",
+                url.scheme(),
+                url.address(),
+                url.authority,
+                url.path
+            );
             assert_eq!(found, expected, "{location}");
         }
     }

@@ -68,9 +68,16 @@ where
     T: DeserializeOwned + Default,
 {
     let mut definitions = Vec::new();
-    for json in [one, several].into_iter().flat_map(|key| settings.get::<Vec<Json>>(key)) {
+    for json in [one, several]
+        .into_iter()
+        .flat_map(|key| settings.get::<Vec<Json>>(key))
+    {
         let definition = json.get("definition").unwrap_or(&json);
-        let name = definition.get("Name").and_then(Json::as_str).unwrap_or_default().to_owned();
+        let name = definition
+            .get("Name")
+            .and_then(Json::as_str)
+            .unwrap_or_default()
+            .to_owned();
         match from_value(json, Unknown::Refuse) {
             Ok(definition) => definitions.push(definition),
             Err(error) => findings.rule(format!("{one} {name:?}: {error}")),

@@ -17,13 +17,21 @@ use super::value::{Data, Value};
 /// A service definition as the API takes it.
 pub fn service(path: &str, value: &Value, complaints: &mut Complaints) -> Json {
     static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::of::<ServiceDefinition>);
-    Reader { schema: &SCHEMA, complaints }.object(SERVICE, path, value)
+    Reader {
+        schema: &SCHEMA,
+        complaints,
+    }
+    .object(SERVICE, path, value)
 }
 
 /// A check definition as the API takes it. Its id has a second name in files.
 pub fn check(path: &str, value: &Value, complaints: &mut Complaints) -> Json {
     static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::of::<CheckRegistration>);
-    Reader { schema: &SCHEMA, complaints }.object(CHECK, path, value)
+    Reader {
+        schema: &SCHEMA,
+        complaints,
+    }
+    .object(CHECK, path, value)
 }
 
 const SERVICE: &str = "ServiceDefinition";
@@ -41,8 +49,10 @@ const CHECK_ONLY: [&str; 2] = ["service_id", "token"];
 const TENANCY: [&str; 2] = ["namespace", "partition"];
 
 /// Keys that definitions had before Consul 1.4, and what replaces them.
-const GONE: [(&str, &str); 2] =
-    [("script", "args, a list"), ("proxy_destination", "proxy.destination_service_name")];
+const GONE: [(&str, &str); 2] = [
+    ("script", "args, a list"),
+    ("proxy_destination", "proxy.destination_service_name"),
+];
 
 struct Reader<'r> {
     schema: &'static Schema,
@@ -52,15 +62,25 @@ struct Reader<'r> {
 impl Reader<'_> {
     fn object(&mut self, object: &str, path: &str, value: &Value) -> Json {
         let mut read = Map::new();
-        for member in self.complaints.object_members(path, value).unwrap_or_default() {
+        for member in self
+            .complaints
+            .object_members(path, value)
+            .unwrap_or_default()
+        {
             let path = join(path, &member.key);
             let key = match member.key.as_str() {
                 key if object == CHECK && is_same_field(key, "check_id") => "id",
                 key => key,
             };
             let fields = self.schema.fields(object);
-            let field = fields.iter().find(|field| is_same_field(api_name(field), key));
-            let accepted = if object == CHECK_OF_SERVICE { &CHECK_ONLY[..] } else { &[] };
+            let field = fields
+                .iter()
+                .find(|field| is_same_field(api_name(field), key));
+            let accepted = if object == CHECK_OF_SERVICE {
+                &CHECK_ONLY[..]
+            } else {
+                &[]
+            };
             let is_accepted = |name: &&str| is_same_field(name, key);
             if field.is_none() && TENANCY.iter().chain(accepted).any(is_accepted) {
                 continue;
@@ -74,10 +94,13 @@ impl Reader<'_> {
                         None => advice::NONE.to_owned(),
                     },
                 };
-                self.complaints.unknown(path.clone(), member.position, advice);
+                self.complaints
+                    .unknown(path.clone(), member.position, advice);
                 continue;
             };
-            let Some(json) = self.field(field, &path, &member.value) else { continue };
+            let Some(json) = self.field(field, &path, &member.value) else {
+                continue;
+            };
             match (read.get_mut(api_name(field)), json) {
                 (Some(Json::Array(earlier)), Json::Array(later)) => earlier.extend(later),
                 (Some(Json::Object(earlier)), Json::Object(later)) => earlier.extend(later),
@@ -86,7 +109,11 @@ impl Reader<'_> {
                 }
             }
         }
-        Json::Object(if object == SERVICE { with_checks_in_one_list(read) } else { read })
+        Json::Object(if object == SERVICE {
+            with_checks_in_one_list(read)
+        } else {
+            read
+        })
     }
 
     fn field(&mut self, field: &Field, path: &str, value: &Value) -> Option<Json> {
@@ -106,7 +133,8 @@ impl Reader<'_> {
             Type::Custom => {
                 let text = self.complaints.scalar(GoType::Text, path, value)?;
                 if let Err(error) = from_value::<GoDuration>(text.clone(), Unknown::Refuse) {
-                    self.complaints.wrong(value.position, format!("'{path}': {error}"));
+                    self.complaints
+                        .wrong(value.position, format!("'{path}': {error}"));
                 }
                 text
             }
@@ -120,7 +148,11 @@ impl Reader<'_> {
 
     fn objects(&mut self, object: &str, path: &str, value: &Value) -> Option<Json> {
         let objects = self.complaints.objects(path, value)?.into_iter();
-        Some(objects.map(|(path, value)| self.object(object, &path, value)).collect())
+        Some(
+            objects
+                .map(|(path, value)| self.object(object, &path, value))
+                .collect(),
+        )
     }
 
     fn map(&mut self, entry: &Type, path: &str, value: &Value) -> Option<Json> {
@@ -261,7 +293,11 @@ mod tests {
             Type::Object(name) => {
                 let fields = schema.fields(name).iter().filter(|_| depth > 0);
                 let member = |field: &Field| {
-                    let name = if in_file { file_name(field) } else { api_name(field).to_owned() };
+                    let name = if in_file {
+                        file_name(field)
+                    } else {
+                        api_name(field).to_owned()
+                    };
                     (name, full(schema, &field.holds, in_file, depth - 1))
                 };
                 Json::Object(fields.map(member).collect())
@@ -283,15 +319,23 @@ mod tests {
             let mut complaints = Complaints::default();
             let found = read(&json::parse(&sent).unwrap(), &mut complaints);
             assert_eq!(complaints.texts(), Vec::<String>::new(), "{sent}");
-            assert_eq!(from_value::<T>(found, Unknown::Refuse).as_ref(), Ok(&expected));
+            assert_eq!(
+                from_value::<T>(found, Unknown::Refuse).as_ref(),
+                Ok(&expected)
+            );
         }
-        let Type::Object(root) = schema.root else { panic!("a definition is an object") };
+        let Type::Object(root) = schema.root else {
+            panic!("a definition is an object")
+        };
         for field in schema.fields(root) {
             let sent = json!({ api_name(field): [[1]] }).to_string();
             let mut complaints = Complaints::default();
             read(&json::parse(&sent).unwrap(), &mut complaints);
             let texts = complaints.texts();
-            assert!(texts.iter().any(|text| text.contains(api_name(field))), "{sent}: {texts:?}");
+            assert!(
+                texts.iter().any(|text| text.contains(api_name(field))),
+                "{sent}: {texts:?}"
+            );
         }
     }
 
@@ -310,7 +354,10 @@ mod tests {
             ("htp", "http"),
             ("tls_skip_verif", "tls_skip_verify"),
         ] {
-            assert_eq!(nearest(key, fields.fields(CHECK)).as_deref(), Some(expected));
+            assert_eq!(
+                nearest(key, fields.fields(CHECK)).as_deref(),
+                Some(expected)
+            );
         }
     }
 }

@@ -11,7 +11,9 @@ use super::table::{KeyType, find};
 /// The value of a key. Without one, its default if the agent uses the key, else None.
 pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
     let row = find(key)?;
-    let inherited = key.strip_prefix("tls.").and_then(|rest| rest.split_once('.'));
+    let inherited = key
+        .strip_prefix("tls.")
+        .and_then(|rest| rest.split_once('.'));
     if let Some((block, name)) = inherited.filter(|_| !settings.is_set(key))
         && block != "defaults"
         && find(&format!("tls.defaults.{name}")).is_some()
@@ -34,13 +36,19 @@ pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
         KeyType::Text | KeyType::Path | KeyType::Secret => {
             value.as_str().unwrap_or_default().into()
         }
-        KeyType::List if key.starts_with("retry_join") => {
-            settings.get::<Vec<String>>(key).iter().map(|it| CloudJoin::shown(it)).collect()
-        }
+        KeyType::List if key.starts_with("retry_join") => settings
+            .get::<Vec<String>>(key)
+            .iter()
+            .map(|it| CloudJoin::shown(it))
+            .collect(),
         KeyType::List | KeyType::Cidrs => list(value),
         KeyType::Durations => {
             let members = value.as_object().into_iter().flatten();
-            Json::Object(members.map(|(name, value)| (name.clone(), duration(value))).collect())
+            Json::Object(
+                members
+                    .map(|(name, value)| (name.clone(), duration(value)))
+                    .collect(),
+            )
         }
         KeyType::Map if value.is_object() => value,
         KeyType::Object if value.is_object() => without_secrets(value),
@@ -59,8 +67,11 @@ pub fn without_secrets(value: Json) -> Json {
                 let plain = name.to_lowercase().replace('_', "");
                 let is_secret = SECRETS.iter().any(|secret| plain.contains(secret));
                 let is_empty = member.is_null() || member == "";
-                let member =
-                    if is_secret && !is_empty { HIDDEN.into() } else { without_secrets(member) };
+                let member = if is_secret && !is_empty {
+                    HIDDEN.into()
+                } else {
+                    without_secrets(member)
+                };
                 (name, member)
             };
             Json::Object(members.into_iter().map(hide).collect())
@@ -73,9 +84,10 @@ pub fn without_secrets(value: Json) -> Json {
 /// Hides the user and the password of each URL.
 fn without_logins(value: Json) -> Json {
     match value {
-        Json::Object(members) => {
-            members.into_iter().map(|(name, member)| (name, without_logins(member))).collect()
-        }
+        Json::Object(members) => members
+            .into_iter()
+            .map(|(name, member)| (name, without_logins(member)))
+            .collect(),
         Json::Array(items) => items.into_iter().map(without_logins).collect(),
         Json::String(text) => without_login(&text).unwrap_or(text).into(),
         plain => plain,
@@ -85,8 +97,10 @@ fn without_logins(value: Json) -> Json {
 /// None if nothing is hidden. The text before a URL stays, unless it has a password of its own.
 fn without_login(text: &str) -> Option<String> {
     let (start, rest) = text.split_once("://")?;
-    let has_password =
-        |word: &str| word.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
+    let has_password = |word: &str| {
+        word.rsplit_once('@')
+            .is_some_and(|(login, _)| login.contains(':'))
+    };
     if start.split_whitespace().any(has_password) {
         return Some(replace_login(text, &format!("{HIDDEN}@")).into_owned());
     }
@@ -95,7 +109,11 @@ fn without_login(text: &str) -> Option<String> {
 
 /// Headers as objects with a name and a value, which may be a password.
 fn without_values(mut headers: Json) -> Json {
-    let headers_of = headers.as_array_mut().into_iter().flatten().filter_map(Json::as_object_mut);
+    let headers_of = headers
+        .as_array_mut()
+        .into_iter()
+        .flatten()
+        .filter_map(Json::as_object_mut);
     for (name, value) in headers_of.flatten() {
         if !name.eq_ignore_ascii_case("name") {
             *value = HIDDEN.into();
@@ -105,11 +123,17 @@ fn without_values(mut headers: Json) -> Json {
 }
 
 fn list(value: Json) -> Json {
-    if value.is_array() { value } else { Json::Array(Vec::new()) }
+    if value.is_array() {
+        value
+    } else {
+        Json::Array(Vec::new())
+    }
 }
 
 fn duration(value: &Json) -> Json {
-    let parsed = value.as_str().and_then(|text| text.parse::<GoDuration>().ok());
+    let parsed = value
+        .as_str()
+        .and_then(|text| text.parse::<GoDuration>().ok());
     parsed.unwrap_or_default().to_string().into()
 }
 
@@ -117,15 +141,24 @@ fn duration(value: &Json) -> Json {
 fn number(value: Option<f64>) -> Json {
     match value {
         None | Some(-1.0) => f64::MAX.into(),
-        Some(float) => format!("{float}").parse::<i64>().map_or_else(|_| float.into(), Json::from),
+        Some(float) => format!("{float}")
+            .parse::<i64>()
+            .map_or_else(|_| float.into(), Json::from),
     }
 }
 
 const HIDDEN: &str = "hidden";
 
 /// Parts of the names of secrets, without underscores.
-const SECRETS: &[&str] =
-    &["token", "password", "secret", "privatekey", "header", "credential", "basicauth"];
+const SECRETS: &[&str] = &[
+    "token",
+    "password",
+    "secret",
+    "privatekey",
+    "header",
+    "credential",
+    "basicauth",
+];
 
 #[cfg(test)]
 mod tests {
@@ -144,7 +177,11 @@ mod tests {
     fn values_are_shown_as_go_writes_them() {
         for (key, value, expected) in [
             ("dns_config.node_ttl", json!("90s"), json!("1m30s")),
-            ("dns_config.service_ttl", json!({ "web": "5s" }), json!({ "web": "5s" })),
+            (
+                "dns_config.service_ttl",
+                json!({ "web": "5s" }),
+                json!({ "web": "5s" }),
+            ),
             ("log_level", json!("warn"), json!("WARN")),
             ("limits.rpc_rate", json!(-1), json!(f64::MAX)),
             ("limits.rpc_rate", json!(2.5), json!(2.5)),
@@ -165,22 +202,38 @@ mod tests {
     fn a_block_of_tls_shows_what_it_inherits() {
         let mut settings = Settings::new(false);
         settings.set("tls.defaults.ca_file", "ca.pem".into());
-        assert_eq!(setting(&settings, "tls.https.ca_file"), Some("ca.pem".into()));
+        assert_eq!(
+            setting(&settings, "tls.https.ca_file"),
+            Some("ca.pem".into())
+        );
         settings.set("tls.https.ca_file", "own.pem".into());
-        assert_eq!(setting(&settings, "tls.https.ca_file"), Some("own.pem".into()));
+        assert_eq!(
+            setting(&settings, "tls.https.ca_file"),
+            Some("own.pem".into())
+        );
     }
 
     #[test]
     fn secrets_never_appear() {
-        let values = [json!("s3cret"), json!(["s3cret"]), json!([{ "Token": "s3cret" }])];
+        let values = [
+            json!("s3cret"),
+            json!(["s3cret"]),
+            json!([{ "Token": "s3cret" }]),
+        ];
         for row in rows().filter(|row| row.kind == KeyType::Secret) {
             assert_eq!(shown(row.key, values[0].clone()), "hidden", "{}", row.key);
         }
         let headers = json!([{ "name": "Authorization", "Value": "s3cret" }]);
         let hidden = json!([{ "name": "Authorization", "Value": "hidden" }]);
-        assert_eq!(shown("ui_config.metrics_proxy.add_headers", headers), hidden);
+        assert_eq!(
+            shown("ui_config.metrics_proxy.add_headers", headers),
+            hidden
+        );
         for key in ["services", "sync", "watches", "config_entries.bootstrap"] {
-            assert_eq!(shown(key, values[2].clone()), json!([{ "Token": "hidden" }]));
+            assert_eq!(
+                shown(key, values[2].clone()),
+                json!([{ "Token": "hidden" }])
+            );
         }
     }
 
@@ -188,11 +241,20 @@ mod tests {
     fn only_logins_are_hidden_in_a_string_with_a_url() {
         for (text, expected) in [
             ("https://ann:p/w@host/a", "https://hidden@host/a"),
-            ("/bin/curl https://ann:pw@host", "/bin/curl https://hidden@host"),
+            (
+                "/bin/curl https://ann:pw@host",
+                "/bin/curl https://hidden@host",
+            ),
             ("jdbc:mysql://ann:pw@host", "jdbc:mysql://hidden@host"),
-            ("ask: ann@a.org, https://host", "ask: ann@a.org, https://host"),
+            (
+                "ask: ann@a.org, https://host",
+                "ask: ann@a.org, https://host",
+            ),
             ("ann@a.org", "ann@a.org"),
-            ("ann:pw@proxy/?to=https://host", "hidden@proxy/?to=https://host"),
+            (
+                "ann:pw@proxy/?to=https://host",
+                "hidden@proxy/?to=https://host",
+            ),
         ] {
             assert_eq!(without_logins(text.into()), expected);
         }

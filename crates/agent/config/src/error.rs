@@ -41,15 +41,18 @@ pub struct Findings {
 
 impl Findings {
     pub fn source(&mut self, text: impl Into<String>) {
-        self.errors.push(ConfigError::Source(shortened(text.into(), TEXT_CHARS_MAX)));
+        self.errors
+            .push(ConfigError::Source(shortened(text.into(), TEXT_CHARS_MAX)));
     }
 
     pub fn value(&mut self, text: impl Into<String>) {
-        self.errors.push(ConfigError::Value(shortened(text.into(), TEXT_CHARS_MAX)));
+        self.errors
+            .push(ConfigError::Value(shortened(text.into(), TEXT_CHARS_MAX)));
     }
 
     pub fn rule(&mut self, text: impl Into<String>) {
-        self.errors.push(ConfigError::Rule(shortened(text.into(), TEXT_CHARS_MAX)));
+        self.errors
+            .push(ConfigError::Rule(shortened(text.into(), TEXT_CHARS_MAX)));
     }
 
     pub fn warn(&mut self, text: impl Into<String>) {
@@ -59,7 +62,11 @@ impl Findings {
     /// # Errors
     /// Everything that is wrong, if anything is.
     pub fn finish(self) -> Result<Vec<String>, ConfigErrors> {
-        if self.errors.is_empty() { Ok(self.warnings) } else { Err(ConfigErrors(self.errors)) }
+        if self.errors.is_empty() {
+            Ok(self.warnings)
+        } else {
+            Err(ConfigErrors(self.errors))
+        }
     }
 }
 
@@ -68,7 +75,11 @@ pub const TEXT_CHARS_MAX: usize = 2_000;
 
 /// A string without its middle if it is longer than this: its end may say what to do.
 pub fn shortened(text: String, chars_max: usize) -> String {
-    let count = if text.len() > chars_max { text.chars().count() } else { 0 };
+    let count = if text.len() > chars_max {
+        text.chars().count()
+    } else {
+        0
+    };
     if count <= chars_max {
         return text;
     }
@@ -101,7 +112,11 @@ impl fmt::Display for ConfigErrors {
 pub fn error_list(texts: &[String]) -> String {
     let noun = if texts.len() == 1 { "error" } else { "errors" };
     let lines: Vec<_> = texts.iter().map(|text| visible::line(text)).collect();
-    format!("{} {noun} occurred:\n\t* {}", lines.len(), lines.join("\n\t* "))
+    format!(
+        "{} {noun} occurred:\n\t* {}",
+        lines.len(),
+        lines.join("\n\t* ")
+    )
 }
 
 #[cfg(test)]
@@ -117,11 +132,19 @@ mod tests {
         findings.rule(forged);
         for text in [r#"{"a\nforged": 1}"#, r#"{"ports": {"http": "a\nforged"}}"#] {
             let root = crate::json::parse(text).unwrap();
-            crate::schema::read(forged, &root, &mut crate::Settings::new(false), &mut findings);
+            crate::schema::read(
+                forged,
+                &root,
+                &mut crate::Settings::new(false),
+                &mut findings,
+            );
         }
         assert_eq!(findings.errors.len(), 5);
         let shown = ConfigErrors(findings.errors).to_string();
-        assert!(shown.contains("a\\nforged") && !shown.contains("\nforged"), "{shown}");
+        assert!(
+            shown.contains("a\\nforged") && !shown.contains("\nforged"),
+            "{shown}"
+        );
     }
 
     #[test]

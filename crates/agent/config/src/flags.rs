@@ -49,9 +49,16 @@ pub struct Flag {
 /// Every flag of `agent`, by name.
 pub fn flags() -> Vec<Flag> {
     let of_row = |row: &Row| {
-        row.flag.map(|name| Flag { name, is_bool: row.kind == KeyType::Bool, doc: row.doc })
+        row.flag.map(|name| Flag {
+            name,
+            is_bool: row.kind == KeyType::Bool,
+            doc: row.doc,
+        })
     };
-    let mut flags: Vec<Flag> = table::rows().filter_map(of_row).chain(OTHER_FLAGS).collect();
+    let mut flags: Vec<Flag> = table::rows()
+        .filter_map(of_row)
+        .chain(OTHER_FLAGS)
+        .collect();
     flags.order_by_key(|flag| flag.name);
     flags
 }
@@ -61,7 +68,10 @@ pub fn flags() -> Vec<Flag> {
 pub fn parse_agent_args(args: &[String]) -> Result<AgentArgs, FlagError> {
     let mut parsed = AgentArgs::default();
     let is_bool = |name: &str| {
-        let other = OTHER_FLAGS.iter().find(|flag| flag.name == name).map(|flag| flag.is_bool);
+        let other = OTHER_FLAGS
+            .iter()
+            .find(|flag| flag.name == name)
+            .map(|flag| flag.is_bool);
         other.or_else(|| Some(row_of(name)?.kind == KeyType::Bool))
     };
     let extra = scan(args, is_bool, |name, value| take(&mut parsed, name, value))?;
@@ -91,7 +101,9 @@ fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError
             return Err(FlagError::Value { flag, value, why });
         }
         _ => {
-            let Some(row) = row_of(name) else { return Err(FlagError::Unknown(flag)) };
+            let Some(row) = row_of(name) else {
+                return Err(FlagError::Unknown(flag));
+            };
             let (key, origin) = (row.key, format!("-{name}"));
             match table::parse(row.kind, &value) {
                 Ok(Some(list @ (Json::Array(_) | Json::Object(_)))) => {
@@ -111,7 +123,13 @@ fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError
                 }
                 Ok(None) => {}
                 Err(_) if row.kind == KeyType::Bool => return Err(FlagError::Bool { flag, value }),
-                Err(why) => return Err(FlagError::Value { flag, value, why: why.to_string() }),
+                Err(why) => {
+                    return Err(FlagError::Value {
+                        flag,
+                        value,
+                        why: why.to_string(),
+                    });
+                }
             }
         }
     }
@@ -123,15 +141,38 @@ const ACCEPTED_MISSING: [&str; 3] = ["identity.json", "log", REGISTRATIONS_FILE]
 
 /// People also write the path that an error has named.
 fn name_of_file(path: &str) -> &str {
-    path.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
+    path.trim_end_matches('/')
+        .rsplit('/')
+        .next()
+        .unwrap_or_default()
 }
 
 const OTHER_FLAGS: [Flag; 6] = [
-    Flag { name: "dev", is_bool: true, doc: "run a single server that keeps all data in memory" },
-    Flag { name: "config-file", is_bool: false, doc: "file to read; may be repeated" },
-    Flag { name: "config-dir", is_bool: false, doc: "directory of files to read; may be repeated" },
-    Flag { name: "config-format", is_bool: false, doc: "format of the files: hcl or json" },
-    Flag { name: "hcl", is_bool: false, doc: "a fragment of configuration; may be repeated" },
+    Flag {
+        name: "dev",
+        is_bool: true,
+        doc: "run a single server that keeps all data in memory",
+    },
+    Flag {
+        name: "config-file",
+        is_bool: false,
+        doc: "file to read; may be repeated",
+    },
+    Flag {
+        name: "config-dir",
+        is_bool: false,
+        doc: "directory of files to read; may be repeated",
+    },
+    Flag {
+        name: "config-format",
+        is_bool: false,
+        doc: "format of the files: hcl or json",
+    },
+    Flag {
+        name: "hcl",
+        is_bool: false,
+        doc: "a fragment of configuration; may be repeated",
+    },
     Flag {
         name: "accept-missing",
         is_bool: false,
@@ -163,7 +204,12 @@ mod tests {
         assert!(!args.value_flags.get::<bool>("server"));
         assert_eq!(args.value_flags.get::<i64>("ports.http"), 1);
         assert_eq!(args.value_flags.get::<i64>("ports.dns"), 2);
-        assert_eq!(args.list_flags.get::<BTreeMap<String, String>>("node_meta").len(), 2);
+        assert_eq!(
+            args.list_flags
+                .get::<BTreeMap<String, String>>("node_meta")
+                .len(),
+            2
+        );
         assert_eq!(args.list_flags.get::<Vec<String>>("recursors"), ["1.1.1.1"]);
         assert_eq!(args.config_paths, ["a.hcl", "d"]);
         assert_eq!(args.hcl, ["x=1"]);
@@ -184,9 +230,18 @@ mod tests {
             ("-nosuch", "flag provided but not defined: -nosuch"),
             ("--nosuch=1", "flag provided but not defined: -nosuch"),
             ("-data-dir", "flag needs an argument: -data-dir"),
-            ("-http-port=abc", "invalid value \"abc\" for flag -http-port: parse error"),
-            ("-http-port=", "invalid value \"\" for flag -http-port: parse error"),
-            ("-server=maybe", "invalid boolean value \"maybe\" for -server: parse error"),
+            (
+                "-http-port=abc",
+                "invalid value \"abc\" for flag -http-port: parse error",
+            ),
+            (
+                "-http-port=",
+                "invalid value \"\" for flag -http-port: parse error",
+            ),
+            (
+                "-server=maybe",
+                "invalid boolean value \"maybe\" for -server: parse error",
+            ),
             ("---x", "bad flag syntax: ---x"),
             ("-=x", "bad flag syntax: -=x"),
             ("-h", "flag: help requested"),

@@ -12,13 +12,18 @@ use super::value::{Cursor, DEPTH_MAX, Data, Member, Position, SyntaxError, Value
 /// # Errors
 /// The first position where the text is not JSON.
 pub fn parse(text: &str) -> Result<Value, SyntaxError> {
-    let mut positions = Positions { text, cursor: Cursor::new(text) };
+    let mut positions = Positions {
+        text,
+        cursor: Cursor::new(text),
+    };
     let parsed = parse_into(text.as_bytes(), &mut positions);
     let (message, offset) = match parsed {
         Ok((value, end)) => {
             let rest = text.get(end..).unwrap_or_default();
             let rest = rest.trim_start_matches([' ', '\t', '\r', '\n']);
-            let Some(found) = rest.chars().next() else { return Ok(value) };
+            let Some(found) = rest.chars().next() else {
+                return Ok(value);
+            };
             let message = format!("invalid character '{found}' after top-level value");
             (message, text.len() - rest.len())
         }
@@ -66,12 +71,22 @@ impl Tree for Positions<'_> {
     }
 
     fn array(&mut self, position: Position, items: Vec<Value>) -> Value {
-        Value { position, data: Data::List(items) }
+        Value {
+            position,
+            data: Data::List(items),
+        }
     }
 
     fn object(&mut self, position: Position, fields: Vec<Field<Self>>) -> Value {
-        let member = |(key, position, value)| Member { key, position, value };
-        Value { position, data: Data::Object(fields.into_iter().map(member).collect()) }
+        let member = |(key, position, value)| Member {
+            key,
+            position,
+            value,
+        };
+        Value {
+            position,
+            data: Data::Object(fields.into_iter().map(member).collect()),
+        }
     }
 }
 
@@ -85,9 +100,13 @@ mod tests {
     #[test]
     fn every_value_and_member_has_its_position() {
         let tree = parse("{\n  \"a\": [1,\n  -2.5]}").unwrap();
-        let Data::Object(members) = &tree.data else { panic!("no object") };
+        let Data::Object(members) = &tree.data else {
+            panic!("no object")
+        };
         assert_eq!(members[0].position, Position { line: 2, column: 3 });
-        let Data::List(items) = &members[0].value.data else { panic!("no list") };
+        let Data::List(items) = &members[0].value.data else {
+            panic!("no list")
+        };
         assert_eq!(items[0].position, Position { line: 2, column: 9 });
         assert_eq!(items[1].position, Position { line: 3, column: 3 });
         assert_eq!(items[1].data, Data::Float(-2.5));
@@ -96,30 +115,51 @@ mod tests {
     #[test]
     fn errors_have_the_texts_of_go() {
         let cases = [
-            ("{\"a\":1,}", "1:8 invalid character '}' looking for beginning of object key string"),
+            (
+                "{\"a\":1,}",
+                "1:8 invalid character '}' looking for beginning of object key string",
+            ),
             ("{\"a\" 1}", "1:6 invalid character '1' after object key"),
-            ("{\"a\":1 2}", "1:8 invalid character '2' after object key:value pair"),
+            (
+                "{\"a\":1 2}",
+                "1:8 invalid character '2' after object key:value pair",
+            ),
             ("[1 2]", "1:4 invalid character '2' after array element"),
             ("{} x", "1:4 invalid character 'x' after top-level value"),
             ("", "1:1 unexpected end of JSON input"),
             ("{\"a\":", "1:6 unexpected end of JSON input"),
             ("tru", "1:4 unexpected end of JSON input"),
-            ("trux", "1:4 invalid character 'x' in literal true (expecting 'e')"),
+            (
+                "trux",
+                "1:4 invalid character 'x' in literal true (expecting 'e')",
+            ),
             ("\"a\nb\"", "1:3 invalid character '\\n' in string literal"),
             ("\"\\q\"", "1:3 invalid character 'q' in string escape code"),
             ("01", "1:2 invalid character '1' after top-level value"),
-            ("1e999", "1:6 json: cannot unmarshal number 1e999 into Go value of type float64"),
+            (
+                "1e999",
+                "1:6 json: cannot unmarshal number 1e999 into Go value of type float64",
+            ),
         ];
         for (text, complaint) in cases {
             let error = parse(text).unwrap_err();
-            assert_eq!(format!("{} {}", error.position, error.message), complaint, "{text}");
+            assert_eq!(
+                format!("{} {}", error.position, error.message),
+                complaint,
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn nesting_has_a_limit() {
         let deep = "[".repeat(100_000);
-        assert!(parse(&deep).unwrap_err().message.contains("exceeded max depth of 64"));
+        assert!(
+            parse(&deep)
+                .unwrap_err()
+                .message
+                .contains("exceeded max depth of 64")
+        );
     }
 
     proptest! {
@@ -152,7 +192,8 @@ mod tests {
             }
             (serde_json::Value::Object(a), serde_json::Value::Object(b)) => {
                 a.len() == b.len()
-                    && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| same(a, b)))
+                    && a.iter()
+                        .all(|(key, a)| b.get(key).is_some_and(|b| same(a, b)))
             }
             _ => a == b,
         }

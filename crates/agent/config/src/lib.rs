@@ -63,7 +63,14 @@ pub struct Loaded {
 /// # Errors
 /// Everything that is wrong with it.
 pub fn load(args: &AgentArgs, environment: &dyn Environment) -> Result<Loaded, ConfigErrors> {
-    load_for(args, Host { environment, is_local: true, running: None })
+    load_for(
+        args,
+        Host {
+            environment,
+            is_local: true,
+            running: None,
+        },
+    )
 }
 
 /// An address with its templates, such as `{{ GetPrivateIP }}`, filled in for this machine.
@@ -79,11 +86,17 @@ pub fn expand_address(text: &str) -> Result<String, Box<dyn std::error::Error>> 
 /// # Errors
 /// Everything that is wrong with them.
 pub fn validate(args: &AgentArgs, environment: &dyn Environment) -> Result<Loaded, ConfigErrors> {
-    let host = Host { environment, is_local: false, running: None };
+    let host = Host {
+        environment,
+        is_local: false,
+        running: None,
+    };
     let mut loaded = load_for(args, host)?;
     if !loaded.unused.is_empty() {
         let keys = loaded.unused.join(", ");
-        loaded.warnings.push(format!("these settings have no effect in this release: {keys}"));
+        loaded.warnings.push(format!(
+            "these settings have no effect in this release: {keys}"
+        ));
     }
     Ok(loaded)
 }
@@ -100,9 +113,12 @@ pub fn services(
     let mut findings = Findings::default();
     let settings = sources::read(args, environment, &mut findings);
     findings.finish()?;
-    let services =
-        ["service", "services"].into_iter().flat_map(|key| settings.get::<Vec<Json>>(key));
-    Ok(services.filter_map(|mut service| service.get_mut("definition").map(Json::take)).collect())
+    let services = ["service", "services"]
+        .into_iter()
+        .flat_map(|key| settings.get::<Vec<Json>>(key));
+    Ok(services
+        .filter_map(|mut service| service.get_mut("definition").map(Json::take))
+        .collect())
 }
 
 /// The `load_balancer` blocks of files, for `tribune lb`. The files may be those of an agent.
@@ -137,20 +153,31 @@ pub fn reload(
     environment: &dyn Environment,
     running: &Loaded,
 ) -> Result<Reloaded, ConfigErrors> {
-    let host = Host { environment, is_local: true, running: Some(&running.config.network) };
+    let host = Host {
+        environment,
+        is_local: true,
+        running: Some(&running.config.network),
+    };
     let mut loaded = load_for(args, host)?;
     let need_restart = loaded.settings.keep_what_needs_a_restart(&running.settings);
     let mut findings = Findings::default();
     loaded.config = build::build(&loaded.settings, host, &mut findings);
     // The warnings are known already.
     findings.finish()?;
-    Ok(Reloaded { loaded, need_restart })
+    Ok(Reloaded {
+        loaded,
+        need_restart,
+    })
 }
 
 fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     let mut findings = Findings::default();
     let mut settings = sources::read(args, host.environment, &mut findings);
-    if findings.errors.iter().any(|error| matches!(error, ConfigError::Source(_))) {
+    if findings
+        .errors
+        .iter()
+        .any(|error| matches!(error, ConfigError::Source(_)))
+    {
         return Err(ConfigErrors(findings.errors));
     }
     findings.warnings.extend(settings.resolve_aliases());
@@ -158,9 +185,16 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     network::expand_joins(&mut settings, host, &mut findings);
     let config = build::build(&settings, host, &mut findings);
     let warnings = findings.finish()?;
-    let unused = settings.rows().filter(|(row, value)| !row.used && row.asks_for_change(value));
+    let unused = settings
+        .rows()
+        .filter(|(row, value)| !row.used && row.asks_for_change(value));
     let unused = unused.map(|(row, _)| row.key.to_owned()).collect();
-    Ok(Loaded { config, warnings, unused, settings })
+    Ok(Loaded {
+        config,
+        warnings,
+        unused,
+        settings,
+    })
 }
 
 #[cfg(test)]

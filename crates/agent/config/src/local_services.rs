@@ -41,6 +41,12 @@ pub fn settings(config: &RuntimeConfig, node: NodeRow, seed: [u8; 32]) -> Settin
 /// All errors of the services and checks in files. A check of a service that no file defines is an
 /// [`RequestError::NotFound`].
 pub fn refusals(config: &RuntimeConfig) -> Vec<RequestError> {
-    let node = NodeRow { address: config.network.advertise.to_string(), ..NodeRow::default() };
-    tribune_agent_core::refusals(settings(config, node, [0; 32]), config.declared.expose().clone())
+    let node = NodeRow {
+        address: config.network.advertise.to_string(),
+        ..NodeRow::default()
+    };
+    tribune_agent_core::refusals(
+        settings(config, node, [0; 32]),
+        config.declared.expose().clone(),
+    )
 }

@@ -32,7 +32,9 @@ pub enum PolicyError {
 impl PolicyError {
     /// Where the error is, if its text does not say so.
     pub fn hint(&self) -> Option<String> {
-        let PolicyError::InvalidRule(at, _) = self else { return None };
+        let PolicyError::InvalidRule(at, _) = self else {
+            return None;
+        };
         Some(format!("the rule at {at} is invalid"))
     }
 }
@@ -62,20 +64,33 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
             Some(resource) if resource.has_names() => {
                 for block in members(value)? {
                     for body in items(&block.value) {
-                        let place =
-                            Rule { is_prefix: kind.is_some(), ..resource.read(&block.key).rule() };
+                        let place = Rule {
+                            is_prefix: kind.is_some(),
+                            ..resource.read(&block.key).rule()
+                        };
                         policy.rules.extend(rules_of(&key, &place, body)?);
                         if !named.insert((key.clone(), &block.key)) {
                             let (at, name) = (body.position, &block.key);
-                            policy.warnings.push(format!("at {at}: {key} {name:?} {MERGED}"));
+                            policy
+                                .warnings
+                                .push(format!("at {at}: {key} {name:?} {MERGED}"));
                         }
-                        policy.warnings.extend(ignored_fields(&place, &members(body)?));
+                        policy
+                            .warnings
+                            .extend(ignored_fields(&place, &members(body)?));
                     }
                 }
             }
             Some(resource) if kind.is_none() => {
-                if policy.rules.extract_if(.., |it| it.resource == resource).count() > 0 {
-                    policy.warnings.push(format!("at {}: {key:?} {TWICE}", value.position));
+                if policy
+                    .rules
+                    .extract_if(.., |it| it.resource == resource)
+                    .count()
+                    > 0
+                {
+                    policy
+                        .warnings
+                        .push(format!("at {}: {key:?} {TWICE}", value.position));
                 }
                 match (word(value)?, Access::parse(word(value)?, resource)) {
                     (_, Some(access)) => policy.rules.push(resource.need(access, "").rule()),
@@ -88,7 +103,9 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
                     }
                 }
             }
-            _ => policy.warnings.push(format!("{key:?} is not a kind of rule, and has no effect")),
+            _ => policy
+                .warnings
+                .push(format!("{key:?} is not a kind of rule, and has no effect")),
         }
     }
     Ok(policy)
@@ -104,7 +121,11 @@ fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, PolicyEr
     };
     let (policy, intentions) = (field("policy")?, field("intentions")?);
     let rule = |resource, word, what| match Access::parse(word, resource) {
-        Some(access) => Ok(Rule { resource, access, ..place.clone() }),
+        Some(access) => Ok(Rule {
+            resource,
+            access,
+            ..place.clone()
+        }),
         None => Err(PolicyError::InvalidRule(
             body.position,
             format!("{key} {what}: {}", go_value(place, policy, intentions)),
@@ -119,8 +140,11 @@ fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, PolicyEr
 
 /// A misplaced brace makes a rule a field of the one before.
 fn ignored_fields(place: &Rule, fields: &[&Member]) -> Vec<String> {
-    let known: &[&str] =
-        if place.resource == Resource::Service { &["policy", "intentions"] } else { &["policy"] };
+    let known: &[&str] = if place.resource == Resource::Service {
+        &["policy", "intentions"]
+    } else {
+        &["policy"]
+    };
     let mut seen = HashSet::new();
     let warning = |field: &&Member| {
         let (key, rule) = (field.key.to_lowercase(), &place.name);
@@ -129,7 +153,10 @@ fn ignored_fields(place: &Rule, fields: &[&Member]) -> Vec<String> {
             true => TWICE,
             false => "is not a field of a rule, and has no effect",
         };
-        Some(format!("at {}: {key:?} in the rule for {rule:?} {why}", field.value.position))
+        Some(format!(
+            "at {}: {key:?} in the rule for {rule:?} {why}",
+            field.value.position
+        ))
     };
     fields.iter().filter_map(warning).collect()
 }
@@ -152,7 +179,11 @@ fn go_value(Rule { resource, name, .. }: &Rule, policy: &str, intentions: &str) 
 
 /// JSON may have a list of objects wherever HCL repeats a block.
 fn items(value: &Value) -> &[Value] {
-    if let Data::List(items) = &value.data { items } else { std::slice::from_ref(value) }
+    if let Data::List(items) = &value.data {
+        items
+    } else {
+        std::slice::from_ref(value)
+    }
 }
 
 fn members(value: &Value) -> Result<Vec<&Member>, PolicyError> {
@@ -176,7 +207,10 @@ fn word(value: &Value) -> Result<&str, PolicyError> {
     match &value.data {
         Data::Text(text) => Ok(text),
         Data::Null => Ok(""),
-        _ => Err(unreadable(value.position, "expected a string, such as \"read\"")),
+        _ => Err(unreadable(
+            value.position,
+            "expected a string, such as \"read\"",
+        )),
     }
 }
 
@@ -192,28 +226,49 @@ mod tests {
 
     #[test]
     fn every_form_of_a_policy_gives_the_same_rules() {
-        let rules =
-            [Resource::Key.write("a/").and_below().rule(), Resource::Operator.read("").rule()];
+        let rules = [
+            Resource::Key.write("a/").and_below().rule(),
+            Resource::Operator.read("").rule(),
+        ];
         for text in [
             "key_prefix \"a/\" { policy = \"write\" } operator = \"read\"",
             "\u{feff}key_prefix \"a/\" {\r\n policy = \"write\"\r\n}\r\noperator = \"read\"\r\n",
             r#"{"key_prefix": {"a/": {"policy": "write"}}, "operator": "read"}"#,
             r#"{"key_prefix": [{"a/": [{"Policy": "write"}]}], "operator": "read"}"#,
         ] {
-            let expected = ParsedPolicy { rules: rules.to_vec(), warnings: Vec::new() };
+            let expected = ParsedPolicy {
+                rules: rules.to_vec(),
+                warnings: Vec::new(),
+            };
             assert_eq!(parse(text).unwrap(), expected, "{text}");
         }
         for (text, why) in [
             ("keys \"a\" {}", "\"keys\" is not a kind of rule"),
-            (r#"key "" { policy = "write" key "a" { policy = "deny" } }"#, "is not a field"),
-            (r#"service "a" { policy = "write" intention = "deny" }"#, "is not a field"),
-            (r#"key "a" { policy = "deny" Policy = "write" }"#, "is set twice"),
+            (
+                r#"key "" { policy = "write" key "a" { policy = "deny" } }"#,
+                "is not a field",
+            ),
+            (
+                r#"service "a" { policy = "write" intention = "deny" }"#,
+                "is not a field",
+            ),
+            (
+                r#"key "a" { policy = "deny" Policy = "write" }"#,
+                "is set twice",
+            ),
         ] {
             let warnings = parse(text).unwrap().warnings;
-            assert!(matches!(&warnings[..], [one] if one.contains(why)), "{text}: {warnings:?}");
+            assert!(
+                matches!(&warnings[..], [one] if one.contains(why)),
+                "{text}: {warnings:?}"
+            );
         }
-        for bad in ["node \"a\" { policy = \"list\" }", "key = \"read\"", "acl {}", "key \"a\" {}"]
-        {
+        for bad in [
+            "node \"a\" { policy = \"list\" }",
+            "key = \"read\"",
+            "acl {}",
+            "key \"a\" {}",
+        ] {
             assert!(parse(bad).is_err(), "{bad}");
         }
     }
@@ -234,6 +289,12 @@ mod tests {
         assert!(policy.warnings[0].contains(TWICE));
         let policy = parse(r#"key "a" { policy = "write" } key "a" { policy = "read" }"#).unwrap();
         assert!(policy.rules.len() == 2 && policy.warnings[0].contains(MERGED));
-        assert!(parse("\nacl = \"raed\"").unwrap_err().hint().unwrap().contains("2:7"));
+        assert!(
+            parse("\nacl = \"raed\"")
+                .unwrap_err()
+                .hint()
+                .unwrap()
+                .contains("2:7")
+        );
     }
 }

@@ -70,8 +70,19 @@ pub struct RuntimeConfig {
 impl RuntimeConfig {
     /// All load balancers, the plain ones first.
     pub fn balancers(&self) -> Vec<BalancerConfig> {
-        let plain = self.load_balancers.iter().cloned().map(BalancerConfig::Plain);
-        plain.chain(self.front_doors.iter().cloned().map(BalancerConfig::FrontDoor)).collect()
+        let plain = self
+            .load_balancers
+            .iter()
+            .cloned()
+            .map(BalancerConfig::Plain);
+        plain
+            .chain(
+                self.front_doors
+                    .iter()
+                    .cloned()
+                    .map(BalancerConfig::FrontDoor),
+            )
+            .collect()
     }
 }
 

@@ -31,7 +31,10 @@ impl fmt::Debug for Settings {
 
 impl Settings {
     pub fn new(dev: bool) -> Self {
-        Settings { dev, ..Settings::default() }
+        Settings {
+            dev,
+            ..Settings::default()
+        }
     }
 
     pub fn is_dev(&self) -> bool {
@@ -69,7 +72,10 @@ impl Settings {
 
     /// How and where the user wrote the value of a key.
     pub fn origin(&self, key: &str) -> String {
-        self.origins.get(key).cloned().unwrap_or_else(|| key.to_owned())
+        self.origins
+            .get(key)
+            .cloned()
+            .unwrap_or_else(|| key.to_owned())
     }
 
     /// Sets a value in place of the earlier one, also for a list.
@@ -88,7 +94,10 @@ impl Settings {
 
     /// The names of a map that were set several times, to different values.
     pub fn overridden_names(&self, key: &str) -> impl Iterator<Item = &str> {
-        self.overridden.iter().filter(move |(map, _)| *map == key).map(|(_, name)| name.as_str())
+        self.overridden
+            .iter()
+            .filter(move |(map, _)| *map == key)
+            .map(|(_, name)| name.as_str())
     }
 
     pub fn is_set(&self, key: &str) -> bool {
@@ -102,7 +111,9 @@ impl Settings {
 
     /// The values that are set, in the order of the keys.
     pub fn rows(&self) -> impl Iterator<Item = (&'static Row, &Json)> {
-        self.values.iter().filter_map(|(key, value)| Some((table::find(key)?, value)))
+        self.values
+            .iter()
+            .filter_map(|(key, value)| Some((table::find(key)?, value)))
     }
 
     /// The value of a key, or its default; without one it is empty, zero or false.
@@ -115,18 +126,31 @@ impl Settings {
             // A test of the table checks that every default is a value of its kind, or empty.
             parse(row.kind, text).ok()?
         };
-        let value = self.values.get(key).filter(|value| !value.is_null()).cloned().or_else(default);
-        value.and_then(|value| T::from_setting(&value)).unwrap_or_default()
+        let value = self
+            .values
+            .get(key)
+            .filter(|value| !value.is_null())
+            .cloned()
+            .or_else(default);
+        value
+            .and_then(|value| T::from_setting(&value))
+            .unwrap_or_default()
     }
 
     /// Moves values under old names to the new ones, unless those have a value of their own.
     /// Returns a warning for each, unless the new name has the same value already.
     pub fn resolve_aliases(&mut self) -> Vec<String> {
         let mut warnings = Vec::new();
-        let old: Vec<_> = self.rows().filter_map(|(row, _)| Some((row, row.alias_of?))).collect();
+        let old: Vec<_> = self
+            .rows()
+            .filter_map(|(row, _)| Some((row, row.alias_of?)))
+            .collect();
         for (row, new) in old {
             let value = self.values.remove(row.key).unwrap_or_default();
-            let origin = self.origins.remove(row.key).unwrap_or_else(|| row.key.to_owned());
+            let origin = self
+                .origins
+                .remove(row.key)
+                .unwrap_or_else(|| row.key.to_owned());
             if let Some(implied) = row.implies.filter(|key| !self.is_set(key) && value != "") {
                 self.set_from(implied, true.into(), origin.clone());
             }

@@ -17,7 +17,11 @@ use super::{hcl, json, schema};
 
 /// The settings of all sources. They are not complete if the findings have an error of a source.
 pub fn read(args: &AgentArgs, environment: &dyn Environment, findings: &mut Findings) -> Settings {
-    let mut sources = Sources { environment, findings, settings: Settings::new(args.dev) };
+    let mut sources = Sources {
+        environment,
+        findings,
+        settings: Settings::new(args.dev),
+    };
     match args.config_format.as_deref().unwrap_or_default() {
         _ if !args.extra.is_empty() => {
             // An entry of cloud auto-join without its quotes may have secrets.
@@ -28,13 +32,17 @@ pub fn read(args: &AgentArgs, environment: &dyn Environment, findings: &mut Find
                 _ => word.clone(),
             };
             let extra = Vec::from_iter(args.extra.iter().map(shown)).join(" ");
-            sources.findings.source(format!("Unexpected extra arguments: [{extra}]"));
+            sources
+                .findings
+                .source(format!("Unexpected extra arguments: [{extra}]"));
         }
         "" => sources.all(args, None),
         "hcl" => sources.all(args, Some(Format::Hcl)),
         "json" => sources.all(args, Some(Format::Json)),
         // The missing quote is the recorded text.
-        _ => sources.findings.source("-config-format must be either 'hcl' or 'json"),
+        _ => sources
+            .findings
+            .source("-config-format must be either 'hcl' or 'json"),
     }
     sources.settings
 }
@@ -51,7 +59,10 @@ fn begin_paths_at(folder: &Path, settings: &mut Settings) {
         row.kind == KeyType::Path || of_tls.iter().any(|name| row.key.ends_with(name))
     });
     let paths = paths.filter_map(|(row, value)| {
-        Some((row.key, folder.join(value.as_str().filter(|path| !path.is_empty())?)))
+        Some((
+            row.key,
+            folder.join(value.as_str().filter(|path| !path.is_empty())?),
+        ))
     });
     for (key, path) in paths.collect::<Vec<_>>() {
         settings.replace(key, path.to_string_lossy().into());
@@ -68,7 +79,13 @@ impl Format {
     /// In a folder only lower case counts: there, Consul skips `A.JSON`.
     fn of_name(path: &Path, in_folder: bool) -> Option<Format> {
         let extension = path.extension()?.to_str()?;
-        match if in_folder { extension.to_owned() } else { extension.to_lowercase() }.as_str() {
+        match if in_folder {
+            extension.to_owned()
+        } else {
+            extension.to_lowercase()
+        }
+        .as_str()
+        {
             "hcl" => Some(Format::Hcl),
             "json" => Some(Format::Json),
             _ => None,
@@ -134,16 +151,22 @@ impl Sources<'_> {
     /// Source: `ADH_MAGIC` in XNU's `vfs_xattr.c`.
     fn is_apple_double(&self, path: &Path) -> bool {
         const MAGIC: [u8; 4] = [0x00, 0x05, 0x16, 0x07];
-        path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"._"))
+        path.file_name()
+            .is_some_and(|name| name.as_encoded_bytes().starts_with(b"._"))
             && self.environment.is_file(path).unwrap_or(false)
-            && self.environment.read_file(path).is_ok_and(|bytes| bytes.starts_with(&MAGIC))
+            && self
+                .environment
+                .read_file(path)
+                .is_ok_and(|bytes| bytes.starts_with(&MAGIC))
     }
 
     fn file(&mut self, path: &Path, format: Format) {
         // Opening a named pipe waits for its writer, perhaps forever.
         if self.environment.is_file(path).is_ok_and(|is_file| !is_file) {
             let path = path.display();
-            return self.findings.source(format!("{path} is not a regular file: remove it"));
+            return self
+                .findings
+                .source(format!("{path} is not a regular file: remove it"));
         }
         let bytes = match self.environment.read_file(path) {
             Ok(bytes) => bytes,
@@ -157,7 +180,9 @@ impl Sources<'_> {
                 self.findings.warn(format!("{name}: {error}"));
                 self.text(&name, &String::from_utf8_lossy(&bytes), format);
             }
-            (Err(error), _) => self.findings.source(format!("failed to parse {name}: {error}")),
+            (Err(error), _) => self
+                .findings
+                .source(format!("failed to parse {name}: {error}")),
         }
     }
 
@@ -177,12 +202,15 @@ impl Sources<'_> {
                 self.yield_sample(Path::new(name), &mut own);
                 self.settings.merge(own);
             }
-            Err(SyntaxError { position, message, .. }) => {
+            Err(SyntaxError {
+                position, message, ..
+            }) => {
                 let reason = match format {
                     Format::Json => format!("{message}, at {position}"),
                     Format::Hcl => format!("At {position}: {message}"),
                 };
-                self.findings.source(format!("failed to parse {name}: {reason}"));
+                self.findings
+                    .source(format!("failed to parse {name}: {reason}"));
             }
         }
     }
@@ -200,15 +228,23 @@ impl Sources<'_> {
             return;
         }
         let mut ignored = vec!["server", "bootstrap_expect", "bind_addr"];
-        ignored.extend(self.environment.is_dir(&data).unwrap_or(false).then_some("data_dir"));
+        ignored.extend(
+            self.environment
+                .is_dir(&data)
+                .unwrap_or(false)
+                .then_some("data_dir"),
+        );
         ignored.iter().for_each(|key| own.unset(key));
         let (file, keys) = (file.display(), ignored.join(", "));
-        self.findings
-            .warn(format!("{file}: {keys} are ignored in favour of the files of `tribune setup`"));
+        self.findings.warn(format!(
+            "{file}: {keys} are ignored in favour of the files of `tribune setup`"
+        ));
     }
 
     fn unopened(&mut self, path: &Path, error: &io::Error) {
         let (path, reason) = (path.display(), io_text(error));
-        self.findings.source(format!("config: Open failed on {path}. open {path}: {reason}"));
+        self.findings.source(format!(
+            "config: Open failed on {path}. open {path}: {reason}"
+        ));
     }
 }

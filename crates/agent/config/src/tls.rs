@@ -33,7 +33,11 @@ impl TlsListener {
         let key = |name: &str| {
             let block_key = format!("tls.{block}.{name}");
             let value: Json = settings.get(&block_key);
-            if value.is_null() || value == "" { format!("tls.defaults.{name}") } else { block_key }
+            if value.is_null() || value == "" {
+                format!("tls.defaults.{name}")
+            } else {
+                block_key
+            }
         };
         let version_min: String = settings.get(&key("tls_min_version"));
         if !VERSIONS.contains(&version_min.as_str()) {
@@ -44,7 +48,10 @@ impl TlsListener {
         }
         let names = |name: &str| {
             let text: String = settings.get(&key(name));
-            let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
+            let names = text
+                .split(',')
+                .map(str::trim)
+                .filter(|name| !name.is_empty());
             names.map(str::to_owned).collect()
         };
         TlsListener {
@@ -124,26 +131,51 @@ impl RpcTls {
 
 /// The key that decides a setting between agents: that of their block, or of the defaults.
 pub fn rpc_key(settings: &Settings, name: &str) -> String {
-    let (own, default) = (format!("tls.internal_rpc.{name}"), format!("tls.defaults.{name}"));
-    if settings.is_set(&default) && !settings.is_set(&own) { default } else { own }
+    let (own, default) = (
+        format!("tls.internal_rpc.{name}"),
+        format!("tls.defaults.{name}"),
+    );
+    if settings.is_set(&default) && !settings.is_set(&own) {
+        default
+    } else {
+        own
+    }
 }
 
 impl From<&TlsListener> for TlsFiles {
     fn from(listener: &TlsListener) -> TlsFiles {
-        let TlsListener { ca_file, ca_path, cert_file, key_file, .. } = listener.clone();
-        TlsFiles { ca_file, ca_path, cert_file, key_file, server_name: None }
+        let TlsListener {
+            ca_file,
+            ca_path,
+            cert_file,
+            key_file,
+            ..
+        } = listener.clone();
+        TlsFiles {
+            ca_file,
+            ca_path,
+            cert_file,
+            key_file,
+            server_name: None,
+        }
     }
 }
 
 /// With the spellings of earlier versions.
-const VERSIONS: &[&str] =
-    &["TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3", "tls10", "tls11", "tls12", "tls13"];
+const VERSIONS: &[&str] = &[
+    "TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3", "tls10", "tls11", "tls12", "tls13",
+];
 
 /// The agent's own certificates, if its checks use them.
 pub fn of_checks(settings: &Settings, rpc: &RpcTls) -> Option<TlsFiles> {
     let server_name = Some(settings.get("server_name")).filter(|name: &String| !name.is_empty());
-    let files = TlsFiles { server_name, ..(&rpc.files).into() };
-    settings.get::<bool>("enable_agent_tls_for_checks").then_some(files)
+    let files = TlsFiles {
+        server_name,
+        ..(&rpc.files).into()
+    };
+    settings
+        .get::<bool>("enable_agent_tls_for_checks")
+        .then_some(files)
 }
 
 /// A mistake in the TLS settings of a listener.
@@ -204,11 +236,17 @@ fn with_curves(
     if names.is_empty() {
         return Ok(provider);
     }
-    let group =
-        |name: &String| CURVES.iter().find(|(curve, _)| curve == name).map(|(_, group)| *group);
+    let group = |name: &String| {
+        CURVES
+            .iter()
+            .find(|(curve, _)| curve == name)
+            .map(|(_, group)| *group)
+    };
     let groups: Option<Vec<NamedGroup>> = names.iter().map(group).collect();
     let groups = groups.unwrap_or_default();
-    provider.kx_groups.retain(|offered| groups.contains(&offered.name()));
+    provider
+        .kx_groups
+        .retain(|offered| groups.contains(&offered.name()));
     if provider.kx_groups.is_empty() {
         return Err(TlsSettingsError::Curves(names.to_vec()));
     }
@@ -223,11 +261,17 @@ fn with_suites(names: &[String]) -> Result<CryptoProvider, TlsSettingsError> {
     }
     let all = provider.cipher_suites.clone();
     let name = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite());
-    let known: Vec<String> = all.iter().filter(|suite| suite.tls13().is_none()).map(name).collect();
+    let known: Vec<String> = all
+        .iter()
+        .filter(|suite| suite.tls13().is_none())
+        .map(name)
+        .collect();
     if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
         return Err(TlsSettingsError::Suite(unknown.clone(), known.join(", ")));
     }
-    provider.cipher_suites.retain(|suite| suite.tls13().is_some() || names.contains(&name(suite)));
+    provider
+        .cipher_suites
+        .retain(|suite| suite.tls13().is_some() || names.contains(&name(suite)));
     Ok(provider)
 }
 
@@ -239,8 +283,16 @@ mod tests {
     fn cipher_suites_of_tls_1_2_can_be_selected() {
         let name = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256".to_owned();
         let provider = with_suites(std::slice::from_ref(&name)).unwrap();
-        let older = provider.cipher_suites.iter().filter(|suite| suite.tls13().is_none());
-        assert_eq!(older.map(|suite| format!("{:?}", suite.suite())).collect::<Vec<_>>(), [name]);
+        let older = provider
+            .cipher_suites
+            .iter()
+            .filter(|suite| suite.tls13().is_none());
+        assert_eq!(
+            older
+                .map(|suite| format!("{:?}", suite.suite()))
+                .collect::<Vec<_>>(),
+            [name]
+        );
     }
 
     #[test]
@@ -248,9 +300,18 @@ mod tests {
         let groups = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(ToString::to_string).collect();
             let provider = with_curves(with_suites(&[]).ok()?, &names).ok()?;
-            Some(provider.kx_groups.iter().map(|group| group.name()).collect::<Vec<_>>())
+            Some(
+                provider
+                    .kx_groups
+                    .iter()
+                    .map(|group| group.name())
+                    .collect::<Vec<_>>(),
+            )
         };
-        assert_eq!(groups(&["X25519MLKEM768", "X25519"]), Some(vec![NamedGroup::X25519]));
+        assert_eq!(
+            groups(&["X25519MLKEM768", "X25519"]),
+            Some(vec![NamedGroup::X25519])
+        );
         assert_eq!(groups(&["P-384"]), Some(vec![NamedGroup::secp384r1]));
         assert_eq!(groups(&[]).map(|all| all.len()), Some(3));
         for refused in [&["X25519", "x448"][..], &["P-521"], &["x25519"]] {

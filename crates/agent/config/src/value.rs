@@ -15,7 +15,11 @@ impl Position {
     pub const START: Position = Position { line: 1, column: 1 };
 
     pub fn error(self, message: impl Into<String>) -> SyntaxError {
-        SyntaxError { position: self, message: message.into(), shows_value: false }
+        SyntaxError {
+            position: self,
+            message: message.into(),
+            shows_value: false,
+        }
     }
 }
 
@@ -41,7 +45,10 @@ impl Value {
             Data::Float(number) => (*number).into(),
             Data::Text(text) => text.clone().into(),
             Data::List(items) => items.iter().map(Value::to_json).collect(),
-            Data::Object(members) => members.iter().map(|m| (&m.key, m.value.to_json())).collect(),
+            Data::Object(members) => members
+                .iter()
+                .map(|m| (&m.key, m.value.to_json()))
+                .collect(),
         }
     }
 
@@ -116,7 +123,9 @@ pub const DEPTH_MAX: usize = 64;
 
 /// The byte that a backslash and this character stand for in Go.
 pub(crate) fn unescape(name: char) -> Option<u8> {
-    b"\x07\x08\t\n\x0b\x0c\r\\\"".get("abtnvfr\\\"".find(name)?).copied()
+    b"\x07\x08\t\n\x0b\x0c\r\\\""
+        .get("abtnvfr\\\"".find(name)?)
+        .copied()
 }
 
 /// A cursor over text that keeps the position of the next character.
@@ -127,7 +136,10 @@ pub struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     pub fn new(text: &'a str) -> Self {
-        Cursor { rest: text, position: Position::START }
+        Cursor {
+            rest: text,
+            position: Position::START,
+        }
     }
 
     pub fn position(&self) -> Position {
@@ -147,7 +159,10 @@ impl<'a> Cursor<'a> {
         let next = chars.next()?;
         self.rest = chars.as_str();
         if next == '\n' {
-            self.position = Position { line: self.position.line + 1, column: 1 };
+            self.position = Position {
+                line: self.position.line + 1,
+                column: 1,
+            };
         } else {
             self.position.column += 1;
         }
@@ -197,6 +212,9 @@ pub mod testing {
             ),
             plain => plain.clone(),
         };
-        Value { position: Position::START, data }
+        Value {
+            position: Position::START,
+            data,
+        }
     }
 }

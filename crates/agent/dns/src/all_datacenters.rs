@@ -22,7 +22,9 @@ pub async fn ask(
 ) -> (Option<Body>, Vec<String>) {
     let ask = |cluster: Arc<dyn Cluster>, name: &str| {
         // Like any other lookup here, this works while the agent's own servers are down.
-        let known = (name == federation.home()).then(|| home.memory.answer(query)).flatten();
+        let known = (name == federation.home())
+            .then(|| home.memory.answer(query))
+            .flatten();
         async move {
             let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
             if let Some(body) = known {
@@ -33,7 +35,9 @@ pub async fn ask(
                 // The token may be a local one. Without it, no rows may only mean no permission.
                 Err(ClusterError::Denied(why)) if why.is_unknown_token() => {
                     let found = body(ask(Caller::Anonymous).await?);
-                    Some(found).filter(has_rows).ok_or(ClusterError::Denied(why))
+                    Some(found)
+                        .filter(has_rows)
+                        .ok_or(ClusterError::Denied(why))
                 }
                 answer => answer.map(body),
             }

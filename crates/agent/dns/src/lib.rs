@@ -100,8 +100,14 @@ fn respond(
     };
     let (qtype, limits) = (request.qtype, limits(&request, transport, &source.config));
     if request.edns.as_ref().is_some_and(|edns| !edns.is_known) {
-        let reply = Reply { code: Code::BadVers, ..Reply::default() };
-        return (None, Response::Answer(wire::encode(&request, &reply, limits)));
+        let reply = Reply {
+            code: Code::BadVers,
+            ..Reply::default()
+        };
+        return (
+            None,
+            Response::Answer(wire::encode(&request, &reply, limits)),
+        );
     }
     // Some resolvers ask each time with other capitals.
     let is_usual =
@@ -109,8 +115,9 @@ fn respond(
     // The records of a name are those for the agent's own zone.
     let is_usual = is_usual && zones::remote_caller(&request, source).is_none();
     let mut sets = sets.filter(|_| is_usual && limits.compresses && source.outdated.is_none());
-    if let Some(bytes) =
-        sets.as_mut().and_then(|sets| sets.answer(&request, limits, source, shuffler))
+    if let Some(bytes) = sets
+        .as_mut()
+        .and_then(|sets| sets.answer(&request, limits, source, shuffler))
     {
         return (Some(qtype), Response::Answer(bytes));
     }
@@ -122,31 +129,56 @@ fn respond(
             Response::Answer(wire::encode(&request, &reply, limits))
         }
         Found::Reply(reply) => Response::Answer(wire::encode(&request, &reply, limits)),
-        Found::Forward(alias) => Response::Forward(Box::new(Forward { request, limits, alias })),
+        Found::Forward(alias) => Response::Forward(Box::new(Forward {
+            request,
+            limits,
+            alias,
+        })),
         Found::Missing { needs, is_optional } => {
             let subnet = request.edns.as_ref().and_then(request::Edns::client);
-            return (None, Response::Missing(Missing { needs, is_optional, subnet }));
+            return (
+                None,
+                Response::Missing(Missing {
+                    needs,
+                    is_optional,
+                    subnet,
+                }),
+            );
         }
     };
     (Some(qtype), response)
 }
 
 fn limits(request: &request::Request, transport: Transport, config: &RuntimeConfig) -> Limits {
-    let payload = request.edns.as_ref().map_or(0, |edns| usize::from(edns.payload_bytes));
+    let payload = request
+        .edns
+        .as_ref()
+        .map_or(0, |edns| usize::from(edns.payload_bytes));
     let (bytes_max, answers_max) = match transport {
         Transport::Tcp if request.qtype == TYPE_SRV => (TCP_BYTES_MAX, TCP_SRV_ANSWERS_MAX),
         Transport::Tcp => (TCP_BYTES_MAX, TCP_ANSWERS_MAX),
         Transport::Udp if payload > UDP_BYTES => {
             let is_srv = request.qtype == TYPE_SRV;
-            let bytes_max = if is_srv { UDP_SRV_BYTES_MAX } else { UDP_BYTES_MAX };
+            let bytes_max = if is_srv {
+                UDP_SRV_BYTES_MAX
+            } else {
+                UDP_BYTES_MAX
+            };
             (payload.min(bytes_max), TCP_ANSWERS_MAX)
         }
-        Transport::Udp => (UDP_BYTES, limit(config.dns.udp_answers_max).min(UDP_ANSWERS_MAX)),
+        Transport::Udp => (
+            UDP_BYTES,
+            limit(config.dns.udp_answers_max).min(UDP_ANSWERS_MAX),
+        ),
     };
     let is_udp = transport == Transport::Udp;
     Limits {
         bytes_max,
-        bytes_with_texts_max: if is_udp { UDP_BYTES_WITH_TEXTS_MAX } else { bytes_max },
+        bytes_with_texts_max: if is_udp {
+            UDP_BYTES_WITH_TEXTS_MAX
+        } else {
+            bytes_max
+        },
         answers_max,
         // A requester that accepts more must learn that TCP has the rest.
         tells_truncation: is_udp && (config.dns.enable_truncate || payload > bytes_max),

@@ -23,7 +23,10 @@ pub enum Found {
     /// domain.
     Forward(Option<(Reply, Name)>),
     /// Nobody yet: the agent must first ask servers.
-    Missing { needs: SortedSet<Need>, is_optional: bool },
+    Missing {
+        needs: SortedSet<Need>,
+        is_optional: bool,
+    },
 }
 
 /// Looks a request up.
@@ -36,7 +39,11 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
     }
     let Some(local) = local else {
         let is_forwarded = has_recursors && !is_transfer;
-        return if is_forwarded { Found::Forward(None) } else { Found::Reply(refused()) };
+        return if is_forwarded {
+            Found::Forward(None)
+        } else {
+            Found::Reply(refused())
+        };
     };
     if is_transfer {
         return Found::Reply(Reply::empty(Code::NotImp));
@@ -49,17 +56,31 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
         return Found::Reply(failure());
     }
     let (mut reply, findings) = Finder::find(request, &local, source, shuffler);
-    let Findings { needs, optional_needs, has_failed, outside, basis } = findings;
+    let Findings {
+        needs,
+        optional_needs,
+        has_failed,
+        outside,
+        basis,
+    } = findings;
     if !needs.is_empty() {
-        return Found::Missing { needs, is_optional: false };
+        return Found::Missing {
+            needs,
+            is_optional: false,
+        };
     }
     if has_failed {
         reply = failure();
     } else if !optional_needs.is_empty() {
-        return Found::Missing { needs: optional_needs, is_optional: true };
+        return Found::Missing {
+            needs: optional_needs,
+            is_optional: true,
+        };
     }
     if !source.fetched.unanswered.is_empty() {
-        reply.additional.push(all_datacenters::unanswered(&request.name, source));
+        reply
+            .additional
+            .push(all_datacenters::unanswered(&request.name, source));
     }
     match (basis, outside.filter(|_| has_recursors)) {
         _ if has_failed => Found::Reply(reply),
@@ -73,9 +94,15 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
 }
 
 fn failure() -> Reply {
-    Reply { is_authoritative: false, ..Reply::empty(Code::ServFail) }
+    Reply {
+        is_authoritative: false,
+        ..Reply::empty(Code::ServFail)
+    }
 }
 
 fn refused() -> Reply {
-    Reply { is_authoritative: false, ..Reply::empty(Code::Refused) }
+    Reply {
+        is_authoritative: false,
+        ..Reply::empty(Code::Refused)
+    }
 }

@@ -11,7 +11,11 @@ const META_BARE_PREFIX: &str = "rfc1035-";
 
 /// One record for each pair; none if the configuration turns them off.
 pub fn records(config: &RuntimeConfig, owner: &Name, node: &NodeRow, ttl_s: u32) -> Vec<Record> {
-    let pairs = node.meta.iter().filter(|_| config.dns.node_meta_txt).flat_map(TextMap::iter);
+    let pairs = node
+        .meta
+        .iter()
+        .filter(|_| config.dns.node_meta_txt)
+        .flat_map(TextMap::iter);
     let texts = pairs.map(|(key, value)| Data::Txt(meta_text(key, value)));
     texts.map(|text| Record::new(owner, ttl_s, text)).collect()
 }

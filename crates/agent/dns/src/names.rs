@@ -28,10 +28,14 @@ pub fn service_problem(name: &str) -> Option<NameProblem> {
 pub fn labels_problem(name: &str) -> Option<NameProblem> {
     let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     if name.split('.').any(str::is_empty) {
-        return Some(NameProblem::NotFound("is empty, or has nothing before or after a dot"));
+        return Some(NameProblem::NotFound(
+            "is empty, or has nothing before or after a dot",
+        ));
     }
     if name.split('.').any(|label| label.len() > LABEL_BYTES_MAX) {
-        return Some(NameProblem::NotFound("is longer than the 63 bytes that DNS allows"));
+        return Some(NameProblem::NotFound(
+            "is longer than the 63 bytes that DNS allows",
+        ));
     }
     if !name.split('.').all(|label| label.bytes().all(is_usual)) {
         let why = "contains characters other than letters, digits and dashes, which many programs \
@@ -53,13 +57,19 @@ pub fn warn_of_service(service: &str, tags: &[String]) {
             warn!(service, "DNS cannot find this service: its name {why}");
         }
         Some(NameProblem::Unusual(why)) => {
-            warn!(service, "some programs cannot ask DNS for this service: its name {why}");
+            warn!(
+                service,
+                "some programs cannot ask DNS for this service: its name {why}"
+            );
         }
         None => {}
     }
     for tag in tags {
         if let Some(NameProblem::NotFound(why)) = labels_problem(tag) {
-            warn!(service, tag, "DNS cannot find this service by its tag, which {why}");
+            warn!(
+                service,
+                tag, "DNS cannot find this service by its tag, which {why}"
+            );
         }
     }
 }
@@ -97,11 +107,18 @@ mod tests {
             ("", false, false),
         ] {
             let problem = service_problem(name);
-            assert_eq!(!matches!(problem, Some(NameProblem::NotFound(_))), is_found, "{name}");
+            assert_eq!(
+                !matches!(problem, Some(NameProblem::NotFound(_))),
+                is_found,
+                "{name}"
+            );
             assert_eq!(problem.is_none(), is_usual, "{name}");
         }
         assert_eq!(labels_problem("node1.example.com"), None);
-        assert!(matches!(labels_problem("node1..com"), Some(NameProblem::NotFound(_))));
+        assert!(matches!(
+            labels_problem("node1..com"),
+            Some(NameProblem::NotFound(_))
+        ));
         for (address, expected) in [("::1", true), ("db.example.com", true), ("a..b", false)] {
             assert_eq!(is_reachable(address), expected, "{address}");
         }

@@ -49,23 +49,41 @@ pub struct LocalName {
 
 /// What a name stands for; none if it is outside the agent's domains.
 pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
-    let folded: Vec<String> =
-        name.labels().map(|label| String::from_utf8_lossy(label).to_lowercase()).collect();
+    let folded: Vec<String> = name
+        .labels()
+        .map(|label| String::from_utf8_lossy(label).to_lowercase())
+        .collect();
     let folded: Vec<&str> = folded.iter().map(String::as_str).collect();
     if let Some(lookup) = reverse(&folded) {
         let domain = config.dns.domain.trim_end_matches('.').to_owned();
-        return Some(LocalName { lookup, domain, is_reverse: true });
+        return Some(LocalName {
+            lookup,
+            domain,
+            is_reverse: true,
+        });
     }
     let alt_domain = Some(&config.dns.alt_domain).filter(|domain| !domain.is_empty());
     let domains = std::iter::once(&config.dns.domain).chain(alt_domain);
     let rest_len = domains.filter_map(|domain| before(&folded, domain)).min()?;
-    let spelled: Vec<_> = name.labels().skip(rest_len).map(String::from_utf8_lossy).collect();
+    let spelled: Vec<_> = name
+        .labels()
+        .skip(rest_len)
+        .map(String::from_utf8_lossy)
+        .collect();
     let domain = spelled.join(".");
     let rest = folded.get(..rest_len).unwrap_or_default();
     // A label may contain a dot, and would look like two labels.
     let is_plain = rest.iter().all(|label| !label.contains('.'));
-    let lookup = if is_plain { forward(rest, config) } else { None };
-    Some(LocalName { lookup: lookup.unwrap_or(Lookup::Unknown), domain, is_reverse: false })
+    let lookup = if is_plain {
+        forward(rest, config)
+    } else {
+        None
+    };
+    Some(LocalName {
+        lookup: lookup.unwrap_or(Lookup::Unknown),
+        domain,
+        is_reverse: false,
+    })
 }
 
 /// The name that means here what `name` means in another datacenter: `db.service.consul` of `west`
@@ -87,9 +105,14 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     }
     let wanted = Lookup::Elsewhere(datacenter.to_lowercase(), lookup.into());
     // The short form may mean something else, for example if the datacenter is named `node`.
-    let forms =
-        [datacenter.to_owned(), format!("{datacenter}.dc"), format!("service.{datacenter}.dc")];
-    let mut names = forms.iter().filter_map(|form| Name::parse(&format!("{rest}.{form}.{domain}")));
+    let forms = [
+        datacenter.to_owned(),
+        format!("{datacenter}.dc"),
+        format!("service.{datacenter}.dc"),
+    ];
+    let mut names = forms
+        .iter()
+        .filter_map(|form| Name::parse(&format!("{rest}.{form}.{domain}")));
     names.find(|name| local_name(name, config).is_some_and(|local| local.lookup == wanted))
 }
 
@@ -136,7 +159,9 @@ fn forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
 }
 
 /// The labels that mark services, nodes, addresses and prepared queries.
-const KINDS: [&str; 7] = ["service", "ingress", "connect", "virtual", "node", "addr", "query"];
+const KINDS: [&str; 7] = [
+    "service", "ingress", "connect", "virtual", "node", "addr", "query",
+];
 
 /// The labels with the kind as the last one.
 fn of_kind(labels: &[&str]) -> Option<Lookup> {
@@ -150,15 +175,17 @@ fn of_kind(labels: &[&str]) -> Option<Lookup> {
             tag: (!tag.is_empty()).then(|| tag.join(".")),
             connect: false,
         }),
-        ("connect", [.., service]) => {
-            Some(Lookup::Service { service: (*service).into(), tag: None, connect: true })
-        }
+        ("connect", [.., service]) => Some(Lookup::Service {
+            service: (*service).into(),
+            tag: None,
+            connect: true,
+        }),
         ("ingress", [.., service]) => Some(Lookup::Ingress((*service).into())),
         ("virtual", [.., service]) => Some(Lookup::Virtual((*service).into())),
         ("node", [_, ..]) => Some(Lookup::Node(rest.join(".").into())),
-        ("query", [name, tag]) if name.starts_with('_') && tag.starts_with('_') => {
-            name.strip_prefix('_').map(|name| Lookup::Prepared(name.to_owned()))
-        }
+        ("query", [name, tag]) if name.starts_with('_') && tag.starts_with('_') => name
+            .strip_prefix('_')
+            .map(|name| Lookup::Prepared(name.to_owned())),
         ("query", [_, ..]) => Some(Lookup::Prepared(rest.join("."))),
         ("addr", [hex]) => address(hex).map(Lookup::Address),
         _ => None,
@@ -169,7 +196,11 @@ fn of_kind(labels: &[&str]) -> Option<Lookup> {
 fn rfc2782(service: &str, tag: &str) -> Option<Lookup> {
     let (service, tag) = (service.strip_prefix('_')?, tag.strip_prefix('_')?);
     let tag = (tag != "tcp").then(|| tag.to_owned());
-    (!service.is_empty()).then(|| Lookup::Service { service: service.into(), tag, connect: false })
+    (!service.is_empty()).then(|| Lookup::Service {
+        service: service.into(),
+        tag,
+        connect: false,
+    })
 }
 
 /// An address as 8 or 32 hexadecimal digits.

@@ -76,8 +76,11 @@ impl RecordSets {
             writer.out.to_vec()
         };
         let answers = reply.answers.iter().map(|(record, additional)| {
-            let name =
-                if let Data::Srv { target, .. } = &record.data { Some(target) } else { None };
+            let name = if let Data::Srv { target, .. } = &record.data {
+                Some(target)
+            } else {
+                None
+            };
             let host = *numbers.entry(name).or_insert_with(|| {
                 let mut seen = BTreeSet::new();
                 let distinct = additional.iter().filter(|record| seen.insert(*record));
@@ -88,7 +91,14 @@ impl RecordSets {
         });
         let (answers, config) = (answers.collect(), source.config.clone());
         let (caller, made_s) = (source.caller.clone(), source.unix_s);
-        let set = RecordSet { basis, config, caller, made_s, answers, hosts };
+        let set = RecordSet {
+            basis,
+            config,
+            caller,
+            made_s,
+            answers,
+            hosts,
+        };
         self.set_key(request);
         self.sets.insert(self.key.clone(), set, bytes);
     }
@@ -105,9 +115,14 @@ impl RecordSet {
     fn draw(&mut self, most: usize, shuffler: &mut Shuffler) -> Vec<(usize, bool)> {
         let most = most.min(self.answers.len());
         let mut seen = vec![false; self.answers.len() + self.hosts.len()];
-        let mut is_new =
-            |at: usize| seen.get_mut(at).is_some_and(|seen| !std::mem::replace(seen, true));
-        let (mut drawn, mut rest) = (Vec::with_capacity(most), self.basis.instances.as_mut_slice());
+        let mut is_new = |at: usize| {
+            seen.get_mut(at)
+                .is_some_and(|seen| !std::mem::replace(seen, true))
+        };
+        let (mut drawn, mut rest) = (
+            Vec::with_capacity(most),
+            self.basis.instances.as_mut_slice(),
+        );
         while drawn.len() < most
             && let Some(&mut number) = shuffler.draw(&mut rest)
         {
@@ -130,14 +145,21 @@ impl RecordSet {
                 let (record, host) = self.answers.get(*number)?;
                 let count = if *is_first { additional_max } else { 0 };
                 let additional = self.hosts.get(*host)?.iter().take(count);
-                let bytes: usize =
-                    additional.clone().chain([record]).map(|one| 2 + one.len()).sum();
+                let bytes: usize = additional
+                    .clone()
+                    .chain([record])
+                    .map(|one| 2 + one.len())
+                    .sum();
                 Some((record, additional, bytes))
             })
         };
         let mut length = Writer::frame_bytes(request);
         let whole = length + parts(usize::MAX).map(|(.., bytes)| bytes).sum::<usize>();
-        let parts = parts(if whole > limits.bytes_with_texts_max { 1 } else { usize::MAX });
+        let parts = parts(if whole > limits.bytes_with_texts_max {
+            1
+        } else {
+            usize::MAX
+        });
         let (mut count, mut additional_count) = (0, 0);
         for (_, additional, bytes) in parts.clone() {
             if length + bytes > limits.bytes_max {
@@ -149,13 +171,24 @@ impl RecordSet {
         let (mut writer, is_cut) = (Writer::new(false), count < self.answers.len());
         writer.out.reserve(length);
         let counts = [count, 0, additional_count];
-        writer.head(request, &Reply::empty(Code::NoError), limits, counts, is_cut);
+        writer.head(
+            request,
+            &Reply::empty(Code::NoError),
+            limits,
+            counts,
+            is_cut,
+        );
         let mut at = writer.out.len();
         let mut put = |owner_at: usize, record: &[u8]| {
-            writer.out.put_u16(POINTER_TAG | u16::try_from(owner_at).unwrap_or_default());
+            writer
+                .out
+                .put_u16(POINTER_TAG | u16::try_from(owner_at).unwrap_or_default());
             writer.out.extend_from_slice(record);
         };
-        parts.clone().take(count).for_each(|(record, ..)| put(HEADER_BYTES, record));
+        parts
+            .clone()
+            .take(count)
+            .for_each(|(record, ..)| put(HEADER_BYTES, record));
         for (record, additional, _) in parts.take(count) {
             additional.for_each(|one| put(at + SRV_TARGET_OFFSET, one));
             at += 2 + record.len();

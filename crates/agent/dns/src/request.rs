@@ -83,7 +83,11 @@ fn refusal(id: u16, flags: u16, code: Code) -> Option<Vec<u8>> {
 fn read_request(id: u16, flags: u16, message: &[u8]) -> Option<Request> {
     let mut rest = message.get(4..)?;
     let questions = read_u16(&mut rest)?;
-    let records = [read_u16(&mut rest)?, read_u16(&mut rest)?, read_u16(&mut rest)?];
+    let records = [
+        read_u16(&mut rest)?,
+        read_u16(&mut rest)?,
+        read_u16(&mut rest)?,
+    ];
     if questions != 1 {
         return None;
     }
@@ -95,7 +99,14 @@ fn read_request(id: u16, flags: u16, message: &[u8]) -> Option<Request> {
             found => edns = edns.or(found),
         }
     }
-    Some(Request { id, flags, name, qtype, class, edns })
+    Some(Request {
+        id,
+        flags,
+        name,
+        qtype,
+        class,
+        edns,
+    })
 }
 
 /// Takes a question off the front of some bytes: its name, type and class.
@@ -124,7 +135,12 @@ fn read_edns<'a>(rest: &mut &'a [u8], message: &'a [u8]) -> Option<Option<Edns>>
         }
     }
     let dnssec_ok = flags & EDNS_FLAG_DNSSEC_OK != 0;
-    Some(Some(Edns { is_known, payload_bytes, dnssec_ok, subnet }))
+    Some(Some(Edns {
+        is_known,
+        payload_bytes,
+        dnssec_ok,
+        subnet,
+    }))
 }
 
 /// Takes a number off the front of some bytes.

@@ -124,7 +124,11 @@ impl Responder {
         let began = Instant::now();
         let (qtype, response) = respond(request, transport, source, shuffler, sets);
         if let Some(qtype) = qtype {
-            let times = if qtype == TYPE_PTR { &self.pointer_times } else { &self.name_times };
+            let times = if qtype == TYPE_PTR {
+                &self.pointer_times
+            } else {
+                &self.name_times
+            };
             times.record_time(began.elapsed());
             if source.is_stale && source.fetched.datacenters.is_empty() {
                 self.stale_answers.incr();
@@ -150,18 +154,47 @@ impl Responder {
 
     /// Asks servers until their answers are sufficient for a response.
     async fn ask_servers(&self, request: UnansweredRequest) -> Option<Response> {
-        let UnansweredRequest { bytes, transport, client, mut response, shuffler } = request;
+        let UnansweredRequest {
+            bytes,
+            transport,
+            client,
+            mut response,
+            shuffler,
+        } = request;
         let (began, mut fetched) = (tokio::time::Instant::now(), Fetched::default());
-        while let Response::Missing(Missing { needs, is_optional, subnet }) = response {
+        while let Response::Missing(Missing {
+            needs,
+            is_optional,
+            subnet,
+        }) = response
+        {
             // A silent datacenter must not take the places of this one.
             let is_remote = needs.iter().any(Need::is_remote);
-            let slots = if is_remote { &self.remote_asks } else { &self.asks };
+            let slots = if is_remote {
+                &self.remote_asks
+            } else {
+                &self.asks
+            };
             let slot = slots.take(client, CancellationToken::new());
-            let until = began + if is_optional { ALL_WAIT_MAX } else { ASK_TIME_MAX };
+            let until = began
+                + if is_optional {
+                    ALL_WAIT_MAX
+                } else {
+                    ASK_TIME_MAX
+                };
             let fetch = |need| self.fetch(need, subnet.unwrap_or(client), until);
-            let results = slot.ended.run_until_cancelled(join_all(needs.into_iter().map(fetch)));
-            results.await?.into_iter().for_each(|result| fetched.add(result));
-            let source = Source { fetched, client: Some(client), ..self.source() };
+            let results = slot
+                .ended
+                .run_until_cancelled(join_all(needs.into_iter().map(fetch)));
+            results
+                .await?
+                .into_iter()
+                .for_each(|result| fetched.add(result));
+            let source = Source {
+                fetched,
+                client: Some(client),
+                ..self.source()
+            };
             // Each round has the same order of instances, and so follows the same aliases.
             response = self.answer(&bytes, transport, &source, &mut shuffler.clone(), None);
             fetched = source.fetched;
@@ -186,7 +219,9 @@ impl Responder {
             }
             Need::Execution(scope, name) => {
                 let found = timeout_at(until, self.execute(&scope, &name, client)).await;
-                fetched.executions.insert((scope, name), found.ok().flatten().map(Arc::new));
+                fetched
+                    .executions
+                    .insert((scope, name), found.ok().flatten().map(Arc::new));
             }
         }
         fetched
@@ -214,18 +249,25 @@ impl Responder {
         if let (Scope::All, Some(federation)) = (scope, &self.federation) {
             return all_datacenters::ask(federation, &self.source(), query).await;
         }
-        let Some(cluster) = self.cluster(scope).await else { return Default::default() };
-        let (ask, caller) =
-            (|caller| cluster.ask(query.clone(), Read::stale(&caller)), self.access.dns_token());
+        let Some(cluster) = self.cluster(scope).await else {
+            return Default::default();
+        };
+        let (ask, caller) = (
+            |caller| cluster.ask(query.clone(), Read::stale(&caller)),
+            self.access.dns_token(),
+        );
         let uses_wan_addresses = self.config.borrow().node.uses_wan_addresses;
         let answer = match scope {
             Scope::Home => ask(caller).await,
-            _ if uses_wan_addresses => {
-                or_anonymous(&caller, ask).await.map(SharedAnswer::with_wan_addresses)
-            }
+            _ if uses_wan_addresses => or_anonymous(&caller, ask)
+                .await
+                .map(SharedAnswer::with_wan_addresses),
             _ => or_anonymous(&caller, ask).await,
         };
-        (answer.ok().map(|shared| shared.answer().body.clone()), Vec::new())
+        (
+            answer.ok().map(|shared| shared.answer().body.clone()),
+            Vec::new(),
+        )
     }
 
     /// Lets a server run a prepared query. None if nobody knows whether it has instances.
@@ -243,14 +285,20 @@ impl Responder {
             client: Some(client.to_canonical()),
             ..Execute::default()
         });
-        let mode = if config.dns.allow_stale { Consistency::Stale } else { Consistency::Default };
+        let mode = if config.dns.allow_stale {
+            Consistency::Stale
+        } else {
+            Consistency::Default
+        };
         let (cluster, request) = (&cluster, &request);
         let ask = |caller: Caller| async move {
             let call = ServerCall::ExecuteForDns(request.clone(), mode);
             match cluster.call(call, caller.clone()).await {
                 // A server of an earlier version does not say which datacenters are silent.
                 Err(ClusterError::UnknownRequest) => {
-                    cluster.call(ServerCall::Execute(request.clone(), mode), caller).await
+                    cluster
+                        .call(ServerCall::Execute(request.clone(), mode), caller)
+                        .await
                 }
                 outcome => outcome,
             }
@@ -262,7 +310,10 @@ impl Responder {
         };
         match outcome {
             Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
-                let has_silent = dependencies.targets.iter().any(|(_, index)| index.is_none());
+                let has_silent = dependencies
+                    .targets
+                    .iter()
+                    .any(|(_, index)| index.is_none());
                 Some(found).filter(|found| !found.instances.is_empty() || !has_silent)
             }
             Ok(CallOutcome::Executed(Ok(found))) => Some(found),

@@ -69,7 +69,10 @@ pub async fn open(
         let open = async || bind_on(threads, *address).await;
         let sockets = open_at_start(address, "DNS", ENDING_TIME_MAX, open).await;
         let sockets = sockets.map_err(cannot_listen(address, "DNS"))?;
-        tasks.spawn_on(serve(responder.clone(), sockets, random_u64(), shutdown.clone()), threads);
+        tasks.spawn_on(
+            serve(responder.clone(), sockets, random_u64(), shutdown.clone()),
+            threads,
+        );
     }
     Ok(sender)
 }
@@ -88,7 +91,10 @@ async fn bind_on(
 pub async fn bind(address: SocketAddr) -> io::Result<(Arc<AnsweringSocket>, TcpListener)> {
     let (tcp, udp) = tribune_os::net::sockets::listen_with_udp(address)?;
     tcp.set_nonblocking(true)?;
-    Ok((Arc::new(AnsweringSocket::new(udp)?), TcpListener::from_std(tcp)?))
+    Ok((
+        Arc::new(AnsweringSocket::new(udp)?),
+        TcpListener::from_std(tcp)?,
+    ))
 }
 
 /// Answers until the shutdown; the seed decides the order of instances.
@@ -100,7 +106,10 @@ pub fn serve(
 ) -> Task {
     boxed(async move {
         let work = async {
-            tokio::join!(serve_udp(&udp, &responder, seed), serve_tcp(&tcp, &responder, seed))
+            tokio::join!(
+                serve_udp(&udp, &responder, seed),
+                serve_tcp(&tcp, &responder, seed)
+            )
         };
         shutdown.run_until_cancelled(work).await;
     })
@@ -130,8 +139,13 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
                     let (socket, responder) = (socket.clone(), responder.clone());
                     let (bytes, client) = (request.to_vec(), path.client.ip());
                     let shuffler = Shuffler::new(shuffler.next());
-                    let request =
-                        UnansweredRequest { bytes, transport, client, response, shuffler };
+                    let request = UnansweredRequest {
+                        bytes,
+                        transport,
+                        client,
+                        response,
+                        shuffler,
+                    };
                     unanswered.spawn(boxed(async move {
                         if let Some(bytes) = responder.answer_later(request).await {
                             socket.send(&[(bytes, path)]).await;
@@ -188,10 +202,16 @@ async fn serve_connection(
     let reading = async {
         let mut unanswered = JoinSet::new();
         let mut buffer = Vec::new();
-        while let Ok(Ok(())) =
-            timeout(CONNECTION_IDLE_MAX, read_request(&mut requests, &mut buffer)).await
+        while let Ok(Ok(())) = timeout(
+            CONNECTION_IDLE_MAX,
+            read_request(&mut requests, &mut buffer),
+        )
+        .await
         {
-            let source = Source { client: Some(client), ..responder.source() };
+            let source = Source {
+                client: Some(client),
+                ..responder.source()
+            };
             let response = responder.answer(&buffer, Transport::Tcp, &source, &mut shuffler, None);
             drop(source);
             match response {
@@ -206,8 +226,13 @@ async fn serve_connection(
                     let (responder, answers) = (responder.clone(), answers.clone());
                     let (bytes, transport) = (buffer.clone(), Transport::Tcp);
                     let shuffler = Shuffler::new(shuffler.next());
-                    let request =
-                        UnansweredRequest { bytes, transport, client, response, shuffler };
+                    let request = UnansweredRequest {
+                        bytes,
+                        transport,
+                        client,
+                        response,
+                        shuffler,
+                    };
                     unanswered.spawn(boxed(async move {
                         if let Some(bytes) = responder.answer_later(request).await {
                             let _ = answers.send(bytes).await;
@@ -230,7 +255,9 @@ async fn serve_connection(
 /// Ends with the last answer, or when the requester stops reading.
 async fn write_answers(mut stream: OwnedWriteHalf, mut ready: mpsc::Receiver<Vec<u8>>) {
     while let Some(bytes) = ready.recv().await {
-        let Ok(length) = u16::try_from(bytes.len()) else { return };
+        let Ok(length) = u16::try_from(bytes.len()) else {
+            return;
+        };
         let message = [&length.to_be_bytes(), bytes.as_slice()].concat();
         let write = stream.write_all(&message);
         if !matches!(timeout(CONNECTION_IDLE_MAX, write).await, Ok(Ok(()))) {

@@ -54,7 +54,8 @@ impl Fetched {
     /// The result of a query, if it was asked.
     pub fn rows(&self, scope: &Scope, query: &Query) -> Option<&Option<Body>> {
         let mut rows = self.rows.iter();
-        rows.find(|(place, asked, _)| place == scope && asked == query).map(|(.., body)| body)
+        rows.find(|(place, asked, _)| place == scope && asked == query)
+            .map(|(.., body)| body)
     }
 
     pub fn add(&mut self, more: Fetched) {

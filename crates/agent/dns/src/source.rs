@@ -39,14 +39,19 @@ impl Source {
     /// How long resolvers may cache answers about a service: its own setting, else that of the
     /// longest prefix, such as `web*`; `*` stands for all.
     pub fn service_ttl_s(&self, service: &str) -> u32 {
-        let fitting = self.config.dns.service_ttl.iter().filter_map(|(name, ttl)| {
-            let name = name.to_lowercase();
-            let is_fitting = match name.strip_suffix('*') {
-                Some(beginning) => service.starts_with(beginning),
-                None => name == service,
-            };
-            is_fitting.then_some((!name.ends_with('*'), name.len(), *ttl))
-        });
+        let fitting = self
+            .config
+            .dns
+            .service_ttl
+            .iter()
+            .filter_map(|(name, ttl)| {
+                let name = name.to_lowercase();
+                let is_fitting = match name.strip_suffix('*') {
+                    Some(beginning) => service.starts_with(beginning),
+                    None => name == service,
+                };
+                is_fitting.then_some((!name.ends_with('*'), name.len(), *ttl))
+            });
         fitting.max().map_or(0, |(_, _, ttl)| seconds(ttl))
     }
 }
@@ -89,7 +94,10 @@ impl Shuffler {
     /// Moves a random item to the end, and takes it off.
     pub fn draw<'a, T>(&mut self, items: &mut &'a mut [T]) -> Option<&'a mut T> {
         let last = items.len().checked_sub(1)?;
-        items.swap(last, usize::try_from(self.next() % items.len() as u64).unwrap_or(last));
+        items.swap(
+            last,
+            usize::try_from(self.next() % items.len() as u64).unwrap_or(last),
+        );
         items.split_off_last_mut()
     }
 
@@ -107,5 +115,7 @@ pub fn limit(most: u32) -> usize {
 
 /// Resolvers read a TTL with the highest bit as zero. Source: RFC 2181, section 8.
 pub fn seconds(ttl: Duration) -> u32 {
-    i32::try_from(ttl.as_secs()).unwrap_or(i32::MAX).unsigned_abs()
+    i32::try_from(ttl.as_secs())
+        .unwrap_or(i32::MAX)
+        .unsigned_abs()
 }

@@ -54,10 +54,19 @@ pub fn node(name: &str, address: &str, meta: &[(&str, &str)]) -> NodeRow {
 }
 
 pub fn put(store: &mut Store, node: NodeRow, service: Option<ServiceRow>, checks: Vec<CheckRow>) {
-    let register = Register { node, skip_node_update: false, service, checks };
+    let register = Register {
+        node,
+        skip_node_update: false,
+        service,
+        checks,
+    };
     let command = Command::Catalog(CatalogCommand::Register(Box::new(register)));
     let at = LogIndex(store.at().0 + 1);
-    store.apply(&Entry { at, stamp: Stamp::default(), command });
+    store.apply(&Entry {
+        at,
+        stamp: Stamp::default(),
+        command,
+    });
 }
 
 /// The initial state of a recording.
@@ -69,7 +78,12 @@ fn recorded_agent(meta: &[(&str, &str)]) -> Store {
         port: SERVER_PORT,
         ..ServiceRow::default()
     };
-    put(&mut store, node("node1", "127.0.0.1", meta), Some(service), Vec::new());
+    put(
+        &mut store,
+        node("node1", "127.0.0.1", meta),
+        Some(service),
+        Vec::new(),
+    );
     store
 }
 
@@ -85,7 +99,12 @@ fn service_row(value: &Value) -> ServiceRow {
         service: text(value, "Service").into(),
         address: text(value, "Address").into(),
         port: value.get("Port").and_then(Value::as_i64).unwrap_or(0),
-        tags: tags.map(|tags| tags.iter().filter_map(Value::as_str).map(str::to_owned).collect()),
+        tags: tags.map(|tags| {
+            tags.iter()
+                .filter_map(Value::as_str)
+                .map(str::to_owned)
+                .collect()
+        }),
         weights: DnsWeights {
             passing: weight("/Weights/Passing"),
             warning: weight("/Weights/Warning"),
@@ -120,7 +139,12 @@ fn play(store: &mut Store, path: &str, body: &Value) {
     match path {
         "/v1/catalog/register" => {
             let checks = body.get("Check").map(check_row).into_iter().collect();
-            put(store, node_row(body), body.get("Service").map(service_row), checks);
+            put(
+                store,
+                node_row(body),
+                body.get("Service").map(service_row),
+                checks,
+            );
         }
         "/v1/txn" => {
             for op in body.as_array().into_iter().flatten() {
@@ -143,9 +167,10 @@ fn play(store: &mut Store, path: &str, body: &Value) {
 pub fn request(line: &str) -> (Vec<u8>, Transport) {
     let words: Vec<&str> = line.split_whitespace().collect();
     let (name, kind) = match words.as_slice() {
-        ["-x", address, ..] => {
-            (Name::from(address.parse::<std::net::IpAddr>().unwrap()).to_ascii(), "PTR")
-        }
+        ["-x", address, ..] => (
+            Name::from(address.parse::<std::net::IpAddr>().unwrap()).to_ascii(),
+            "PTR",
+        ),
         [name, kind, ..] => ((*name).to_owned(), *kind),
         _ => panic!("no question: {line}"),
     };
@@ -163,10 +188,12 @@ pub fn request(line: &str) -> (Vec<u8>, Transport) {
     for word in &words {
         match word.split_once('=') {
             Some(("+bufsize", bytes)) => {
-                edns.get_or_insert_with(Edns::new).set_max_payload(bytes.parse().unwrap());
+                edns.get_or_insert_with(Edns::new)
+                    .set_max_payload(bytes.parse().unwrap());
             }
             Some(("+edns", version)) => {
-                edns.get_or_insert_with(Edns::new).set_version(version.parse().unwrap());
+                edns.get_or_insert_with(Edns::new)
+                    .set_version(version.parse().unwrap());
             }
             Some(("+subnet", subnet)) => {
                 let (address, prefix) = subnet.split_once('/').unwrap();
@@ -179,7 +206,11 @@ pub fn request(line: &str) -> (Vec<u8>, Transport) {
         }
     }
     message.edns.clone_from(&edns);
-    let transport = if words.contains(&"+tcp") { Transport::Tcp } else { Transport::Udp };
+    let transport = if words.contains(&"+tcp") {
+        Transport::Tcp
+    } else {
+        Transport::Udp
+    };
     (message.to_vec().expect("a request"), transport)
 }
 
@@ -199,8 +230,15 @@ fn lines(message: &Message) -> Vec<String> {
         ("rd", message.metadata.recursion_desired),
         ("ra", message.metadata.recursion_available),
     ];
-    let flags: Vec<&str> = flags.iter().filter(|(_, set)| *set).map(|(name, _)| *name).collect();
-    let mut lines = vec![format!("status {status}"), format!("flags {}", flags.join(" "))];
+    let flags: Vec<&str> = flags
+        .iter()
+        .filter(|(_, set)| *set)
+        .map(|(name, _)| *name)
+        .collect();
+    let mut lines = vec![
+        format!("status {status}"),
+        format!("flags {}", flags.join(" ")),
+    ];
     if let Some(edns) = &message.edns {
         lines.push(format!("edns udp {}", edns.max_payload()));
         if let Some(EdnsOption::Subnet(subnet)) = edns.option(EdnsCode::Subnet) {
@@ -229,19 +267,29 @@ pub fn show(record: &Record) -> String {
     let data = match &record.data {
         RData::TXT(txt) => {
             let strings = txt.txt_data.iter();
-            strings.map(|text| format!("\"{}\"", String::from_utf8_lossy(text))).collect()
+            strings
+                .map(|text| format!("\"{}\"", String::from_utf8_lossy(text)))
+                .collect()
         }
         RData::CNAME(name) => name.to_ascii(),
         RData::NS(name) => name.to_ascii(),
         RData::PTR(name) => name.to_ascii(),
         RData::SRV(srv) => {
             let (weight, port) = (srv.weight, srv.port);
-            format!("{} {weight} {port} {}", srv.priority, &srv.target.to_ascii())
+            format!(
+                "{} {weight} {port} {}",
+                srv.priority,
+                &srv.target.to_ascii()
+            )
         }
         other => other.to_string(),
     };
     let (class, kind) = (record.dns_class, record.record_type());
-    format!("  {} {} {class} {kind} {data}", record.name.to_ascii(), record.ttl)
+    format!(
+        "  {} {} {class} {kind} {data}",
+        record.name.to_ascii(),
+        record.ttl
+    )
 }
 
 pub fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
@@ -268,9 +316,15 @@ fn outdated_data_answers_nothing() {
         (Some(Outdated::TooOld), ResponseCode::ServFail),
         (Some(Outdated::Superseded), ResponseCode::ServFail),
     ] {
-        let source = Source { outdated, ..source(recorded_agent(&[]).view(), &config) };
+        let source = Source {
+            outdated,
+            ..source(recorded_agent(&[]).view(), &config)
+        };
         let answer = answer(&bytes, transport, &source, &mut Shuffler::new(1)).unwrap();
-        assert_eq!(Message::from_vec(&answer).unwrap().metadata.response_code, expected);
+        assert_eq!(
+            Message::from_vec(&answer).unwrap().metadata.response_code,
+            expected
+        );
     }
 }
 
@@ -281,7 +335,10 @@ fn answer_by_asking(
     view: &View,
     config: &Arc<RuntimeConfig>,
 ) -> Vec<u8> {
-    let source = Source { memory: Arc::new(NoMemory), ..source(view.clone(), config) };
+    let source = Source {
+        memory: Arc::new(NoMemory),
+        ..source(view.clone(), config)
+    };
     answer_alone(request, transport, source, &Shuffler::new(1), Some(view)).expect("an answer")
 }
 
@@ -292,7 +349,13 @@ fn answer(
     source: &Source,
     shuffler: &mut Shuffler,
 ) -> Option<Vec<u8>> {
-    answer_alone(request, transport, source.clone(), &Shuffler::new(shuffler.next()), None)
+    answer_alone(
+        request,
+        transport,
+        source.clone(),
+        &Shuffler::new(shuffler.next()),
+        None,
+    )
 }
 
 /// The answer in a cluster without prepared queries and other datacenters.
@@ -315,11 +378,15 @@ fn answer_alone(
             match need {
                 Need::Datacenter(label) => _ = fetched.datacenters.insert(label, None),
                 Need::Execution(scope, name) => {
-                    fetched.executions.insert((scope, name), Some(Arc::default()));
+                    fetched
+                        .executions
+                        .insert((scope, name), Some(Arc::default()));
                 }
                 Need::Rows(scope, query) => {
                     assert!(fetched.rows(&scope, &query).is_none(), "asked again");
-                    let body = servers.expect("the memory has all rows").body(&query, &Rights::All);
+                    let body = servers
+                        .expect("the memory has all rows")
+                        .body(&query, &Rights::All);
                     fetched.rows.push((scope, *query, Some(body)));
                 }
             }
@@ -384,15 +451,24 @@ fn answers_are_those_of_the_recordings() {
     assert_eq!(replay(LIMITS, "", &[]), 13);
     let few = "udp_answer_limit = 2 a_record_limit = 5 enable_additional_node_meta_txt = false";
     assert_eq!(replay(ANSWERS, &format!("dns_config {{ {few} }}"), &[]), 8);
-    assert_eq!(replay(TRUNCATE, "dns_config { enable_truncate = true }", &[]), 8);
+    assert_eq!(
+        replay(TRUNCATE, "dns_config { enable_truncate = true }", &[]),
+        8
+    );
 }
 
 /// A state with every type of record.
 fn small_world() -> Store {
     let mut store = recorded_agent(&[("a`b", "c=d"), ("e=f", &"long".repeat(100))]);
-    for (n, address) in ["", "127.0.0.9", "2001:db8::1", "host.example.com", "x.service.consul"]
-        .into_iter()
-        .enumerate()
+    for (n, address) in [
+        "",
+        "127.0.0.9",
+        "2001:db8::1",
+        "host.example.com",
+        "x.service.consul",
+    ]
+    .into_iter()
+    .enumerate()
     {
         let service = ServiceRow {
             id: format!("x{n}").into(),
@@ -401,7 +477,12 @@ fn small_world() -> Store {
             port: -1,
             ..ServiceRow::default()
         };
-        put(&mut store, node(&format!("n.{n}"), "127.0.0.3", &[]), Some(service), Vec::new());
+        put(
+            &mut store,
+            node(&format!("n.{n}"), "127.0.0.3", &[]),
+            Some(service),
+            Vec::new(),
+        );
     }
     let circle = ServiceRow {
         id: "circle".into(),
@@ -409,22 +490,42 @@ fn small_world() -> Store {
         address: "circle.service.consul".into(),
         ..ServiceRow::default()
     };
-    put(&mut store, node("n.0", "127.0.0.3", &[]), Some(circle), Vec::new());
+    put(
+        &mut store,
+        node("n.0", "127.0.0.3", &[]),
+        Some(circle),
+        Vec::new(),
+    );
     let outside = ServiceRow {
         id: "outside".into(),
         service: "outside".into(),
         address: "host.example.com".into(),
         ..ServiceRow::default()
     };
-    put(&mut store, node("n.0", "127.0.0.3", &[]), Some(outside), Vec::new());
+    put(
+        &mut store,
+        node("n.0", "127.0.0.3", &[]),
+        Some(outside),
+        Vec::new(),
+    );
     let mesh = ServiceRow {
         id: "mesh".into(),
         service: "mesh".into(),
         connect_native: true,
         ..ServiceRow::default()
     };
-    put(&mut store, node("n.0", "127.0.0.3", &[]), Some(mesh), Vec::new());
-    put(&mut store, node(&"long".repeat(60), "bad..name", &[]), None, Vec::new());
+    put(
+        &mut store,
+        node("n.0", "127.0.0.3", &[]),
+        Some(mesh),
+        Vec::new(),
+    );
+    put(
+        &mut store,
+        node(&"long".repeat(60), "bad..name", &[]),
+        None,
+        Vec::new(),
+    );
     store
 }
 
@@ -438,16 +539,25 @@ fn ask(bytes: &[u8], transport: Transport, seed: u64) -> Option<Vec<u8>> {
 /// Source: recordings dns/limits_answers for answers of this size.
 #[test]
 fn an_answer_by_udp_is_short_whatever_its_requester_offers() {
-    let meta: Vec<(String, String)> =
-        (0..64).map(|n| (format!("key{n}"), "x".repeat(512))).collect();
+    let meta: Vec<(String, String)> = (0..64)
+        .map(|n| (format!("key{n}"), "x".repeat(512)))
+        .collect();
     let meta: Vec<(&str, &str)> = meta.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
     let store = recorded_agent(&meta);
     let view = store.view();
     let config = config("");
     let source = source(view, &config);
     for (line, bytes_max, is_cut) in [
-        ("node1.node.consul. A +bufsize=65535", UDP_BYTES_WITH_TEXTS_MAX, false),
-        ("consul.service.consul. SRV +bufsize=65535", UDP_BYTES_WITH_TEXTS_MAX, false),
+        (
+            "node1.node.consul. A +bufsize=65535",
+            UDP_BYTES_WITH_TEXTS_MAX,
+            false,
+        ),
+        (
+            "consul.service.consul. SRV +bufsize=65535",
+            UDP_BYTES_WITH_TEXTS_MAX,
+            false,
+        ),
         ("node1.node.consul. TXT +bufsize=65535", UDP_BYTES_MAX, true),
         ("node1.node.consul. A", UDP_BYTES, false),
     ] {
@@ -471,7 +581,12 @@ fn a_hundred_instances_fit_into_one_answer_by_udp() {
             port: 8000 + n,
             ..ServiceRow::default()
         };
-        put(&mut store, node("node1", "127.0.0.1", &[]), Some(row), Vec::new());
+        put(
+            &mut store,
+            node("node1", "127.0.0.1", &[]),
+            Some(row),
+            Vec::new(),
+        );
     }
     let view = store.view();
     let config = config("");
@@ -479,7 +594,11 @@ fn a_hundred_instances_fit_into_one_answer_by_udp() {
     for payload in [8_192, 65_535] {
         let (bytes, transport) = request(&format!("many.service.consul. SRV +bufsize={payload}"));
         let answer = answer(&bytes, transport, &source, &mut Shuffler::new(1)).unwrap();
-        assert_eq!(Message::from_vec(&answer).unwrap().answers.len(), 100, "{payload}");
+        assert_eq!(
+            Message::from_vec(&answer).unwrap().answers.len(),
+            100,
+            "{payload}"
+        );
     }
 }
 
@@ -514,9 +633,16 @@ fn a_service_in_the_mesh_has_a_virtual_address() {
         let (bytes, transport) = request(line);
         let message = Message::from_vec(&ask(&bytes, transport, 1).unwrap()).unwrap();
         let found = message.answers.first().map(show).unwrap_or_default();
-        assert_eq!(message.metadata.response_code, ResponseCode::NoError, "{line}");
+        assert_eq!(
+            message.metadata.response_code,
+            ResponseCode::NoError,
+            "{line}"
+        );
         assert!(&message.authorities.is_empty(), "{line}");
-        assert!(expected.map_or(found.is_empty(), |text| found.contains(text)), "{line}: {found}");
+        assert!(
+            expected.map_or(found.is_empty(), |text| found.contains(text)),
+            "{line}: {found}"
+        );
     }
 }
 
@@ -524,8 +650,16 @@ fn a_service_in_the_mesh_has_a_virtual_address() {
 #[test]
 fn odd_questions_have_the_recorded_sections() {
     let mut store = recorded_agent(&[]);
-    let serves = |name: &str| ServiceRow { service: name.into(), ..ServiceRow::default() };
-    put(&mut store, node("node2", "host", &[]), Some(serves("consul")), Vec::new());
+    let serves = |name: &str| ServiceRow {
+        service: name.into(),
+        ..ServiceRow::default()
+    };
+    put(
+        &mut store,
+        node("node2", "host", &[]),
+        Some(serves("consul")),
+        Vec::new(),
+    );
     let view = store.view();
     let config = config("");
     let source = source(view, &config);
@@ -545,7 +679,10 @@ fn odd_questions_have_the_recorded_sections() {
         ("none.node.consul. TXT", vec![soa]),
         ("none.node.consul. SRV", vec![]),
         ("none.node.consul. CNAME", vec![]),
-        ("7f000002.addr.consul. TXT", vec!["7f000002.addr.consul. 0 IN A 127.0.0.2"]),
+        (
+            "7f000002.addr.consul. TXT",
+            vec!["7f000002.addr.consul. 0 IN A 127.0.0.2"],
+        ),
     ] {
         let (bytes, transport) = request(line);
         let answer = answer(&bytes, transport, &source, &mut Shuffler::new(1)).unwrap();
@@ -592,21 +729,40 @@ fn invalid_messages_are_refused_or_ignored() {
     };
     assert_eq!(code(&good[..11]), None, "no header");
     assert_eq!(code(&with(2, 0x81)), None, "an answer");
-    assert_eq!(code(&with(2, 0x29)), Some(ResponseCode::NotImp), "another operation");
-    assert_eq!(code(&with(5, 2)), Some(ResponseCode::FormErr), "two questions");
-    assert_eq!(code(&with(12, 0xc0)), Some(ResponseCode::FormErr), "a pointer as a question");
+    assert_eq!(
+        code(&with(2, 0x29)),
+        Some(ResponseCode::NotImp),
+        "another operation"
+    );
+    assert_eq!(
+        code(&with(5, 2)),
+        Some(ResponseCode::FormErr),
+        "two questions"
+    );
+    assert_eq!(
+        code(&with(12, 0xc0)),
+        Some(ResponseCode::FormErr),
+        "a pointer as a question"
+    );
     assert_eq!(code(&good[..20]), Some(ResponseCode::FormErr), "cut short");
 }
 
 #[test]
 fn an_unknown_version_of_extensions_is_refused() {
-    for line in ["x.service.consul. A +edns=1 +bufsize=4096", "example.com. A +edns=7 +tcp"] {
+    for line in [
+        "x.service.consul. A +edns=1 +bufsize=4096",
+        "example.com. A +edns=7 +tcp",
+    ] {
         let (bytes, transport) = request(line);
         let answer = Message::from_vec(&ask(&bytes, transport, 1).unwrap()).unwrap();
         // BADVERS. The answer says which version is known.
         assert_eq!(u16::from(answer.metadata.response_code), 16, "{line}");
         assert_eq!(answer.edns.as_ref().map(Edns::version), Some(0), "{line}");
-        assert_eq!((answer.queries.len(), answer.answers.len()), (1, 0), "{line}");
+        assert_eq!(
+            (answer.queries.len(), answer.answers.len()),
+            (1, 0),
+            "{line}"
+        );
     }
     let (bytes, transport) = request("x.service.consul. A +edns=0");
     let extensions = bytes.len() - 11;
@@ -638,12 +794,16 @@ fn any_question() -> impl Strategy<Value = String> {
         "+bufsize=65535",
         "+bufsize=0",
     ]);
-    (proptest::collection::vec(label, 0..4), domain, kind, options).prop_map(
-        |(labels, domain, kind, options)| {
+    (
+        proptest::collection::vec(label, 0..4),
+        domain,
+        kind,
+        options,
+    )
+        .prop_map(|(labels, domain, kind, options)| {
             let name: String = labels.iter().map(|label| format!("{label}.")).collect();
             format!("{name}{domain} {kind} {options}")
-        },
-    )
+        })
 }
 
 proptest! {
@@ -708,7 +868,12 @@ async fn serve_with(
     };
     let address = listeners.1.local_addr().unwrap();
     let shutdown = CancellationToken::new();
-    let task = tokio::spawn(super::serve::serve(responder, listeners, 1, shutdown.clone()));
+    let task = tokio::spawn(super::serve::serve(
+        responder,
+        listeners,
+        1,
+        shutdown.clone(),
+    ));
     (address, shutdown, task)
 }
 
@@ -723,15 +888,24 @@ async fn both_sockets_answer_and_bad_packets_cost_only_themselves() {
     let mut buffer = [0_u8; 512];
     let length = udp.recv(&mut buffer).await.unwrap();
     let by_udp = Message::from_vec(&buffer[..length]).unwrap();
-    assert_eq!(show(&by_udp.answers[0]), "  n.0.node.consul. 0 IN A 127.0.0.3");
+    assert_eq!(
+        show(&by_udp.answers[0]),
+        "  n.0.node.consul. 0 IN A 127.0.0.3"
+    );
 
     let mut bad = tokio::net::TcpStream::connect(address).await.unwrap();
     bad.write_all(&[0xff, 0xff]).await.unwrap();
-    assert_eq!(bad.read(&mut buffer).await.unwrap(), 0, "too long a request ends the connection");
+    assert_eq!(
+        bad.read(&mut buffer).await.unwrap(),
+        0,
+        "too long a request ends the connection"
+    );
 
     let mut tcp = tokio::net::TcpStream::connect(address).await.unwrap();
     for _ in 0..2 {
-        tcp.write_u16(u16::try_from(bytes.len()).unwrap()).await.unwrap();
+        tcp.write_u16(u16::try_from(bytes.len()).unwrap())
+            .await
+            .unwrap();
         tcp.write_all(&bytes).await.unwrap();
         let length = usize::from(tcp.read_u16().await.unwrap());
         let mut answer = vec![0_u8; length];
@@ -765,12 +939,18 @@ async fn an_agent_without_the_data_asks_the_cluster() {
         let mut buffer = [0_u8; 4096];
         let length = udp.recv(&mut buffer).await.unwrap();
         let by_udp = Message::from_vec(&buffer[..length]).unwrap();
-        tcp.write_u16(u16::try_from(bytes.len()).unwrap()).await.unwrap();
+        tcp.write_u16(u16::try_from(bytes.len()).unwrap())
+            .await
+            .unwrap();
         tcp.write_all(&bytes).await.unwrap();
         let mut answer = vec![0_u8; usize::from(tcp.read_u16().await.unwrap())];
         tcp.read_exact(&mut answer).await.unwrap();
         let by_tcp = Message::from_vec(&answer).unwrap();
-        assert_eq!((by_udp.answers.len(), by_tcp.answers.len()), (answers, answers), "{line}");
+        assert_eq!(
+            (by_udp.answers.len(), by_tcp.answers.len()),
+            (answers, answers),
+            "{line}"
+        );
     }
     shutdown.cancel();
     task.await.unwrap();
@@ -786,10 +966,15 @@ fn a_question_that_the_cluster_cannot_answer_fails() {
     else {
         panic!("the memory has an answer");
     };
-    let Some(Need::Rows(Scope::Home, query)) = missing.needs.pop_first() else { panic!("no rows") };
+    let Some(Need::Rows(Scope::Home, query)) = missing.needs.pop_first() else {
+        panic!("no rows")
+    };
     source.fetched.rows.push((Scope::Home, *query, None));
     let answer = answer(&bytes, transport, &source, &mut Shuffler::new(1)).unwrap();
-    assert_eq!(Message::from_vec(&answer).unwrap().metadata.response_code, ResponseCode::ServFail);
+    assert_eq!(
+        Message::from_vec(&answer).unwrap().metadata.response_code,
+        ResponseCode::ServFail
+    );
 }
 
 #[tokio::test]
@@ -800,7 +985,9 @@ async fn a_client_with_too_many_connections_loses_its_oldest() {
     let (address, shutdown, task) = serve_with(responder).await;
     let (bytes, _) = request("n.0.node.consul. A");
     let ask = async |stream: &mut tokio::net::TcpStream| {
-        stream.write_u16(u16::try_from(bytes.len()).unwrap()).await?;
+        stream
+            .write_u16(u16::try_from(bytes.len()).unwrap())
+            .await?;
         stream.write_all(&bytes).await?;
         let mut answer = vec![0_u8; usize::from(stream.read_u16().await?)];
         stream.read_exact(&mut answer).await
@@ -831,7 +1018,10 @@ async fn answers_without_a_leader_are_counted() {
             udp.recv(&mut [0; 512]).await.unwrap();
         }
         let snapshot = registry.snapshot();
-        let counted = snapshot.counters.iter().find(|counter| counter.name == "dns.stale_queries");
+        let counted = snapshot
+            .counters
+            .iter()
+            .find(|counter| counter.name == "dns.stale_queries");
         assert_eq!(counted.unwrap().total_sum, expected);
         shutdown.cancel();
         task.await.unwrap();
@@ -842,10 +1032,24 @@ async fn answers_without_a_leader_are_counted() {
 fn service_of(count: u16) -> Store {
     let mut store = recorded_agent(&[]);
     for n in 0..count {
-        let host = node(&format!("n{:03}", n / 2), &format!("10.0.0.{}", n / 2), &[("rack", "r1")]);
-        let address = if n % 3 == 2 { format!("10.0.1.{n}").into() } else { "".into() };
+        let host = node(
+            &format!("n{:03}", n / 2),
+            &format!("10.0.0.{}", n / 2),
+            &[("rack", "r1")],
+        );
+        let address = if n % 3 == 2 {
+            format!("10.0.1.{n}").into()
+        } else {
+            "".into()
+        };
         let (id, port) = (n.to_string().as_str().into(), i64::from(n) + 1);
-        let service = ServiceRow { id, service: "web".into(), address, port, ..Default::default() };
+        let service = ServiceRow {
+            id,
+            service: "web".into(),
+            address,
+            port,
+            ..Default::default()
+        };
         put(&mut store, host, Some(service), Vec::new());
     }
     store
@@ -855,7 +1059,10 @@ fn service_of(count: u16) -> Store {
 fn an_answer_from_a_record_set_has_the_bytes_of_one_that_is_encoded_anew() {
     let config = config("dns_config { enable_truncate = true }");
     let mut shuffler = Shuffler::new(1);
-    for (count, qtype) in [1, 2, 7, 30, 200].into_iter().flat_map(|n| [(n, "A"), (n, "SRV")]) {
+    for (count, qtype) in [1, 2, 7, 30, 200]
+        .into_iter()
+        .flat_map(|n| [(n, "A"), (n, "SRV")])
+    {
         let source = source(service_of(count).view(), &config);
         let mut asked =
             request::parse(&request(&format!("web.service.consul. {qtype}")).0).unwrap();
@@ -868,8 +1075,12 @@ fn an_answer_from_a_record_set_has_the_bytes_of_one_that_is_encoded_anew() {
         let all = reply.answers.clone();
         for payload_bytes in (600..9000).step_by(211).chain([512]) {
             let subnet = (payload_bytes % 2 == 0).then(|| vec![0, 1, 8, 0, 10]);
-            asked.edns =
-                Some(request::Edns { is_known: true, payload_bytes, dnssec_ok: false, subnet });
+            asked.edns = Some(request::Edns {
+                is_known: true,
+                payload_bytes,
+                dnssec_ok: false,
+                subnet,
+            });
             let limits = limits(&asked, Transport::Udp, &config);
             // The same random order.
             let (mut same, mut rest, mut order) =
@@ -878,7 +1089,10 @@ fn an_answer_from_a_record_set_has_the_bytes_of_one_that_is_encoded_anew() {
                 let number = *same.draw(&mut rest).unwrap();
                 order.extend(Some(number).filter(|number| !order.contains(number)));
             }
-            reply.answers = order.into_iter().map(|number| all[number].clone()).collect();
+            reply.answers = order
+                .into_iter()
+                .map(|number| all[number].clone())
+                .collect();
             let kept = sets.answer(&asked, limits, &source, &mut shuffler).unwrap();
             assert_eq!(
                 kept,
@@ -907,7 +1121,10 @@ fn a_record_set_keeps_only_the_first_of_equal_additional_records() {
     additional.extend(repeated.into_iter().rev());
     let mut sets = RecordSets::default();
     sets.insert(&asked, &reply, basis, &source);
-    assert_eq!(sets.answer(&asked, limits, &source, &mut shuffler), Some(expected));
+    assert_eq!(
+        sets.answer(&asked, limits, &source, &mut shuffler),
+        Some(expected)
+    );
 }
 
 #[test]
@@ -915,14 +1132,35 @@ fn a_record_set_ends_with_a_change_of_the_service_or_the_configuration() {
     let (bytes, transport) = request("web.service.consul. SRV");
     let (mut sets, usual) = (RecordSets::default(), config(""));
     let mut ttls = |source: Source| -> Vec<u32> {
-        let response = respond(&bytes, transport, &source, &mut Shuffler::new(1), Some(&mut sets));
-        let Response::Answer(answer) = response.1 else { panic!("no answer") };
-        Message::from_vec(&answer).unwrap().answers.iter().map(|record| record.ttl).collect()
+        let response = respond(
+            &bytes,
+            transport,
+            &source,
+            &mut Shuffler::new(1),
+            Some(&mut sets),
+        );
+        let Response::Answer(answer) = response.1 else {
+            panic!("no answer")
+        };
+        Message::from_vec(&answer)
+            .unwrap()
+            .answers
+            .iter()
+            .map(|record| record.ttl)
+            .collect()
     };
     assert_eq!(ttls(source(service_of(1).view(), &usual)), [0]);
     assert_eq!(ttls(source(service_of(2).view(), &usual)), [0, 0]);
-    let longer =
-        source(service_of(2).view(), &config(r#"dns_config { service_ttl { web = "5s" } }"#));
+    let longer = source(
+        service_of(2).view(),
+        &config(r#"dns_config { service_ttl { web = "5s" } }"#),
+    );
     assert_eq!(ttls(longer.clone()), [5, 5]);
-    assert!(ttls(Source { outdated: Some(Outdated::TooOld), ..longer }).is_empty());
+    assert!(
+        ttls(Source {
+            outdated: Some(Outdated::TooOld),
+            ..longer
+        })
+        .is_empty()
+    );
 }

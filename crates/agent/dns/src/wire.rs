@@ -123,7 +123,8 @@ impl Name {
         let mut rest = self.0.as_slice();
         std::iter::from_fn(move || {
             let length = *rest.split_off_first()?;
-            rest.split_off(..usize::from(length)).filter(|label| !label.is_empty())
+            rest.split_off(..usize::from(length))
+                .filter(|label| !label.is_empty())
         })
     }
 }
@@ -138,7 +139,11 @@ pub struct Record {
 
 impl Record {
     pub fn new(owner: &Name, ttl_s: u32, data: Data) -> Record {
-        Record { owner: owner.clone(), ttl_s, data }
+        Record {
+            owner: owner.clone(),
+            ttl_s,
+            data,
+        }
     }
 }
 
@@ -149,9 +154,17 @@ pub enum Data {
     Cname(Name),
     Ns(Name),
     Ptr(Name),
-    Srv { weight: u16, port: u16, target: Name },
+    Srv {
+        weight: u16,
+        port: u16,
+        target: Name,
+    },
     Txt(String),
-    Soa { server: Name, mailbox: Name, numbers: [u32; 5] },
+    Soa {
+        server: Name,
+        mailbox: Name,
+        numbers: [u32; 5],
+    },
 }
 
 /// An answer without a limit of its size.
@@ -170,20 +183,33 @@ pub struct Reply {
 impl Reply {
     /// An authoritative answer without records.
     pub fn empty(code: Code) -> Reply {
-        Reply { code, is_authoritative: true, ..Reply::default() }
+        Reply {
+            code,
+            is_authoritative: true,
+            ..Reply::default()
+        }
     }
 
     /// An authoritative answer with these records.
     pub fn of(records: impl IntoIterator<Item = Record>) -> Reply {
-        let answers = records.into_iter().map(|record| (record, Vec::new())).collect();
-        Reply { answers, ..Reply::empty(Code::NoError) }
+        let answers = records
+            .into_iter()
+            .map(|record| (record, Vec::new()))
+            .collect();
+        Reply {
+            answers,
+            ..Reply::empty(Code::NoError)
+        }
     }
 
     /// The same without text records besides the answers.
     fn without_texts(&self) -> Reply {
         let is_other = |record: &&Record| !matches!(record.data, Data::Txt(_));
         let others = |list: &[Record]| list.iter().filter(is_other).cloned().collect();
-        let answers = self.answers.iter().map(|(record, extras)| (record.clone(), others(extras)));
+        let answers = self
+            .answers
+            .iter()
+            .map(|(record, extras)| (record.clone(), others(extras)));
         Reply {
             answers: answers.collect(),
             authority: self.authority.clone(),
@@ -244,13 +270,21 @@ pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
         // Not even one fits with its additional records, so it has none.
         _ => {
             let bare = Reply {
-                answers: reply.answers.iter().map(|(a, _)| (a.clone(), Vec::new())).collect(),
+                answers: reply
+                    .answers
+                    .iter()
+                    .map(|(a, _)| (a.clone(), Vec::new()))
+                    .collect(),
                 is_authoritative: reply.is_authoritative,
                 is_for_subnet: reply.is_for_subnet,
                 ..Reply::empty(reply.code)
             };
             let one = build(request, &bare, most.min(1), limits);
-            if one.len() <= limits.bytes_max { one } else { build(request, &bare, 0, limits) }
+            if one.len() <= limits.bytes_max {
+                one
+            } else {
+                build(request, &bare, 0, limits)
+            }
         }
     }
 }
@@ -278,7 +312,10 @@ fn build(request: &Request, reply: &Reply, count: usize, limits: Limits) -> Vec<
 /// The extensions of a request, if its answer has some too.
 fn edns_of(request: &Request, code: Code) -> Option<&Edns> {
     let is_extended = code as u16 > CODE_MASK;
-    request.edns.as_ref().filter(|edns| is_extended || usize::from(edns.payload_bytes) > UDP_BYTES)
+    request
+        .edns
+        .as_ref()
+        .filter(|edns| is_extended || usize::from(edns.payload_bytes) > UDP_BYTES)
 }
 
 /// Without extensions an answer by UDP has at most this many bytes.
@@ -293,7 +330,11 @@ pub struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub fn new(compresses: bool) -> Writer<'a> {
-        Writer { out: Vec::with_capacity(UDP_BYTES), names: BTreeMap::new(), compresses }
+        Writer {
+            out: Vec::with_capacity(UDP_BYTES),
+            names: BTreeMap::new(),
+            compresses,
+        }
     }
 
     /// The length of an answer without records.
@@ -402,7 +443,11 @@ impl<'a> Writer<'a> {
             Data::Ip(IpAddr::V4(address)) => self.out.extend_from_slice(&address.octets()),
             Data::Ip(IpAddr::V6(address)) => self.out.extend_from_slice(&address.octets()),
             Data::Cname(name) | Data::Ns(name) | Data::Ptr(name) => self.name(name, true),
-            Data::Srv { weight, port, target } => {
+            Data::Srv {
+                weight,
+                port,
+                target,
+            } => {
                 for number in [PRIORITY, *weight, *port] {
                     self.out.put_u16(number);
                 }
@@ -418,7 +463,11 @@ impl<'a> Writer<'a> {
                     self.out.extend_from_slice(chunk);
                 }
             }
-            Data::Soa { server, mailbox, numbers } => {
+            Data::Soa {
+                server,
+                mailbox,
+                numbers,
+            } => {
                 self.name(server, true);
                 self.name(mailbox, true);
                 for number in numbers {
@@ -435,7 +484,9 @@ impl<'a> Writer<'a> {
         self.out.put_u16(TYPE_OPT);
         self.out.put_u16(payload_bytes);
         self.out.put_u32(flags);
-        let Some(subnet) = &edns.subnet else { return self.out.put_u16(0) };
+        let Some(subnet) = &edns.subnet else {
+            return self.out.put_u16(0);
+        };
         let length = u16::try_from(subnet.len()).unwrap_or(u16::MAX);
         self.out.put_u16(length + 4);
         self.out.put_u16(OPTION_SUBNET);
@@ -443,7 +494,11 @@ impl<'a> Writer<'a> {
         let start = self.out.len();
         self.out.extend_from_slice(subnet);
         if let Some(scope) = self.out.get_mut(start + 3) {
-            *scope = subnet.get(2).copied().filter(|_| is_for_subnet).unwrap_or(0);
+            *scope = subnet
+                .get(2)
+                .copied()
+                .filter(|_| is_for_subnet)
+                .unwrap_or(0);
         }
     }
 }

@@ -28,7 +28,9 @@ impl CallerZones {
     fn find(&self, address: IpAddr, source: &Source) -> Result<Option<Locality>, Need> {
         let cache = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = cache().find(&address, |known| Some(known.clone()));
-        let is_current = known.as_ref().is_some_and(|it| source.unix_s.abs_diff(it.1) < AGE_S_MAX);
+        let is_current = known
+            .as_ref()
+            .is_some_and(|it| source.unix_s.abs_diff(it.1) < AGE_S_MAX);
         let known = known.and_then(|(zone, _)| zone);
         if is_current {
             return Ok(known);
@@ -51,7 +53,12 @@ impl CallerZones {
 /// The caller's address, if zones count and it is on another machine.
 pub fn remote_caller(request: &Request, source: &Source) -> Option<IpAddr> {
     source.config.dns.prefers_zone.then_some(())?;
-    let address = request.edns.as_ref().and_then(Edns::client).or(source.client)?.to_canonical();
+    let address = request
+        .edns
+        .as_ref()
+        .and_then(Edns::client)
+        .or(source.client)?
+        .to_canonical();
     (!address.is_loopback()).then_some(address)
 }
 
@@ -66,15 +73,28 @@ pub fn keep_nearest(
         return Ok(());
     }
     // Only a panic threshold keeps failing instances, and the caller's zone may really be down.
-    let consumer = Consumer::Dns { only_passing: source.config.dns.only_passing };
-    if live.iter().any(|instance| consumer.excludes(&instance.status)) {
+    let consumer = Consumer::Dns {
+        only_passing: source.config.dns.only_passing,
+    };
+    if live
+        .iter()
+        .any(|instance| consumer.excludes(&instance.status))
+    {
         return Ok(());
     }
     let address = remote_caller(request, source);
-    let of_caller = address.map(|it| source.zones.find(it, source)).transpose()?.flatten();
+    let of_caller = address
+        .map(|it| source.zones.find(it, source))
+        .transpose()?
+        .flatten();
     let own = &source.config.node;
-    let here = of_caller.unwrap_or(Locality { region: own.region.clone(), zone: own.zone.clone() });
-    let distances = live.iter().map(|instance| distance(&instance.node, &instance.service, &here));
+    let here = of_caller.unwrap_or(Locality {
+        region: own.region.clone(),
+        zone: own.zone.clone(),
+    });
+    let distances = live
+        .iter()
+        .map(|instance| distance(&instance.node, &instance.service, &here));
     let distances = Vec::from_iter(distances);
     let (nearest, mut distances) = (distances.iter().min(), distances.iter());
     live.retain(|_| distances.next() == nearest);
@@ -101,7 +121,10 @@ pub fn distance(node: &NodeRow, service: &ServiceRow, caller: &Locality) -> Dist
 /// That of the service, else that of its node.
 pub fn locality(node: &NodeRow, service: &ServiceRow) -> Option<Locality> {
     let own = service.other.read::<ServiceFields>().locality;
-    let own = own.map(|it| Locality { region: it.region, zone: it.zone });
+    let own = own.map(|it| Locality {
+        region: it.region,
+        zone: it.zone,
+    });
     own.or_else(|| node.locality.as_deref().cloned())
 }
 

@@ -107,7 +107,10 @@ impl Block {
     /// with mixed files, so it is told. The first update repeats both, and reports their errors.
     async fn recover(&mut self) {
         let settings = self.settings.clone();
-        if blocking(move || Ok(open(&settings)?.was_rolled_back)).await.unwrap_or(false) {
+        if blocking(move || Ok(open(&settings)?.was_rolled_back))
+            .await
+            .unwrap_or(false)
+        {
             let _ = commands::reload(&self.settings).await;
         }
     }
@@ -126,20 +129,38 @@ impl Block {
                 self.inputs.changed().await;
                 continue;
             }
-            let keys = self.inputs.keys.values().next().cloned().unwrap_or_default();
+            let keys = self
+                .inputs
+                .keys
+                .values()
+                .next()
+                .cloned()
+                .unwrap_or_default();
             let held = keys.held();
             let (Some(path), (_, Some(name))) = (&self.settings.template, place(&self.settings))
             else {
-                return Ok(Wanted { version: keys.version, keys: held, files: keys.values });
+                return Ok(Wanted {
+                    version: keys.version,
+                    keys: held,
+                    files: keys.values,
+                });
             };
             let (prefix, services) = (self.settings.prefix.clone(), self.inputs.services.clone());
             let text = |(name, it): (String, Bytes)| (name, String::from_utf8(it.into()).ok());
             let values = keys.values.into_iter().map(text).collect_map();
-            let job = template::Job { path: path.clone(), prefix, keys: values, services };
+            let job = template::Job {
+                path: path.clone(),
+                prefix,
+                keys: values,
+                services,
+            };
             let failed = |output| {
                 (
                     Some(keys.version.clone()),
-                    UpdateError { output, .."the template failed".to_owned().into() },
+                    UpdateError {
+                        output,
+                        .."the template failed".to_owned().into()
+                    },
                 )
             };
             let (output, used) = render_process::render(&job).await.map_err(failed)?;
@@ -151,30 +172,45 @@ impl Block {
             }
             self.inputs.follow_services(&used);
             if let Some(error) = self.inputs.error(&used) {
-                return Err((error.is_refusal.then_some(keys.version), error.text.clone().into()));
+                return Err((
+                    error.is_refusal.then_some(keys.version),
+                    error.text.clone().into(),
+                ));
             }
             let files = [(name.to_owned(), output.map_err(failed)?)].into();
-            return Ok(Wanted { version: keys.version, keys: held, files });
+            return Ok(Wanted {
+                version: keys.version,
+                keys: held,
+                files,
+            });
         }
     }
 
     async fn apply(&mut self, wanted: Arc<Wanted>) {
-        let mut step = Some(self.updater.begin(wanted.version.clone(), hash(&wanted.files)));
+        let mut step = Some(
+            self.updater
+                .begin(wanted.version.clone(), hash(&wanted.files)),
+        );
         let mut staged: Option<Arc<Staged>> = None;
         while let Some(now) = step {
-            let (settings, wanted, owes_reload) =
-                (self.settings.clone(), wanted.clone(), self.updater.owes_reload());
+            let (settings, wanted, owes_reload) = (
+                self.settings.clone(),
+                wanted.clone(),
+                self.updater.owes_reload(),
+            );
             let result = match (now, staged.clone()) {
-                (Step::Check, Some(staged)) => {
-                    commands::check(&settings, &staged.copy).await.map(|()| true)
-                }
+                (Step::Check, Some(staged)) => commands::check(&settings, &staged.copy)
+                    .await
+                    .map(|()| true),
                 (Step::Rename, Some(staged)) => blocking(move || staged.apply()).await,
                 (Step::Reload, _) => commands::reload(&settings).await.map(|()| true),
                 _ => blocking(move || Staged::new(&settings, &wanted, owes_reload))
                     .await
                     .map(|new| staged.insert(Arc::new(new)).changes.is_some()),
             };
-            step = self.updater.next(now, result.as_ref().copied().map_err(ToString::to_string));
+            step = self
+                .updater
+                .next(now, result.as_ref().copied().map_err(ToString::to_string));
             match result {
                 Err(error) if error.may_pass => self.fail(None, error),
                 result => self.last_error = result.err().unwrap_or_default(),
@@ -193,26 +229,42 @@ impl Staged {
         wanted: &Wanted,
         owes_reload: bool,
     ) -> Result<Staged, UpdateError> {
-        let mut staged = Staged { folder: open(settings)?, changes: None, copy: PathBuf::new() };
-        staged.prepare(settings, wanted).inspect_err(|_| staged.clean_up(owes_reload))?;
+        let mut staged = Staged {
+            folder: open(settings)?,
+            changes: None,
+            copy: PathBuf::new(),
+        };
+        staged
+            .prepare(settings, wanted)
+            .inspect_err(|_| staged.clean_up(owes_reload))?;
         Ok(staged)
     }
 
     fn prepare(&mut self, settings: &SyncSettings, wanted: &Wanted) -> Result<(), UpdateError> {
         let (folder, (path, name)) = (&mut self.folder, place(settings));
         let ledger = Ledger::read(folder, settings.prefix_text())?;
-        let keys = ledger.keys.replaced_by(wanted.keys.clone()).map_err(|why| match why {
-            LostKey::Unconfirmed(_) => UpdateError { may_pass: true, ..why.to_string().into() },
-            LostKey::Lost(_) => {
-                let ledger = path.join(Ledger::name(folder));
-                format!(
-                    "{why}. The files stay until then, or until you delete {}",
-                    ledger.display()
-                )
-                .into()
-            }
-        })?;
-        let old = if name.is_some() { &BTreeSet::new() } else { &ledger.keys.names };
+        let keys = ledger
+            .keys
+            .replaced_by(wanted.keys.clone())
+            .map_err(|why| match why {
+                LostKey::Unconfirmed(_) => UpdateError {
+                    may_pass: true,
+                    ..why.to_string().into()
+                },
+                LostKey::Lost(_) => {
+                    let ledger = path.join(Ledger::name(folder));
+                    format!(
+                        "{why}. The files stay until then, or until you delete {}",
+                        ledger.display()
+                    )
+                    .into()
+                }
+            })?;
+        let old = if name.is_some() {
+            &BTreeSet::new()
+        } else {
+            &ledger.keys.names
+        };
         let mut changes = folder.compare(&wanted.files, old)?;
         let has_other_files = !changes.is_empty();
         ledger.update(folder, keys, &mut changes);
@@ -236,27 +288,48 @@ impl Staged {
 
     fn apply(&self) -> Result<bool, UpdateError> {
         self.folder.drop_copy();
-        self.changes.iter().try_for_each(|changes| self.folder.apply(changes))?;
+        self.changes
+            .iter()
+            .try_for_each(|changes| self.folder.apply(changes))?;
         Ok(true)
     }
 
     /// While the staging directory exists, the next process knows that a reload is missing.
     fn clean_up(&self, owes_reload: bool) {
-        if owes_reload { self.folder.drop_copy() } else { self.folder.finish() }
+        if owes_reload {
+            self.folder.drop_copy()
+        } else {
+            self.folder.finish()
+        }
     }
 }
 
 fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
     let (path, name) = place(settings);
     let (mode, owner) = (settings.mode_bits()?, Owner::find(&settings.owner)?);
-    Ok(Folder::open(path, &tag(name), Permissions { mode, owner, default_mode: Some(0o644) })?)
+    Ok(Folder::open(
+        path,
+        &tag(name),
+        Permissions {
+            mode,
+            owner,
+            default_mode: Some(0o644),
+        },
+    )?)
 }
 
 /// The folder of a block, and the name of its file if it has a template.
 fn place(settings: &SyncSettings) -> (&Path, Option<&str>) {
-    let Some(file) = &settings.file else { return (settings.destination(), None) };
-    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
-    (folder.unwrap_or(Path::new(".")), file.file_name().and_then(|name| name.to_str()))
+    let Some(file) = &settings.file else {
+        return (settings.destination(), None);
+    };
+    let folder = file
+        .parent()
+        .filter(|folder| !folder.as_os_str().is_empty());
+    (
+        folder.unwrap_or(Path::new(".")),
+        file.file_name().and_then(|name| name.to_str()),
+    )
 }
 
 fn tag(name: Option<&str>) -> String {
@@ -266,15 +339,25 @@ fn tag(name: Option<&str>) -> String {
 /// The SHA-256 of names with their contents, in hexadecimal digits.
 pub fn hash(files: &Files) -> String {
     let mut context = Context::new(&SHA256);
-    for part in files.iter().flat_map(|(name, content)| [name.as_bytes(), content]) {
+    for part in files
+        .iter()
+        .flat_map(|(name, content)| [name.as_bytes(), content])
+    {
         context.update(&(part.len() as u64).to_be_bytes());
         context.update(part);
     }
-    context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    context
+        .finish()
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, UpdateError> + Send + 'static,
 ) -> Result<T, UpdateError> {
-    spawn_blocking(work).await.map_err(|error| error.to_string())?
+    spawn_blocking(work)
+        .await
+        .map_err(|error| error.to_string())?
 }

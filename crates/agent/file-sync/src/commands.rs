@@ -32,8 +32,12 @@ pub struct UnknownSignal(String);
 /// If there is none.
 pub fn signal_named(name: &str) -> Result<Signal, UnknownSignal> {
     let upper = name.to_ascii_uppercase();
-    let found = SIGNALS.iter().find(|(known, _)| *known == upper.trim_start_matches("SIG"));
-    found.map(|(_, signal)| *signal).ok_or_else(|| UnknownSignal(name.to_owned()))
+    let found = SIGNALS
+        .iter()
+        .find(|(known, _)| *known == upper.trim_start_matches("SIG"));
+    found
+        .map(|(_, signal)| *signal)
+        .ok_or_else(|| UnknownSignal(name.to_owned()))
 }
 
 pub(crate) async fn check(settings: &SyncSettings, new: &Path) -> Result<(), UpdateError> {
@@ -45,25 +49,44 @@ pub(crate) async fn reload(settings: &SyncSettings) -> Result<(), UpdateError> {
     if let Some(pid_file) = &settings.pid_file {
         signal(pid_file, signal_named(&settings.signal)?).await?;
     }
-    let ran = run(&settings.command, settings.destination(), settings.timeout.to_std()).await;
+    let ran = run(
+        &settings.command,
+        settings.destination(),
+        settings.timeout.to_std(),
+    )
+    .await;
     ran.map_err(|why| why.after("the new files are in place, but the command"))
 }
 
 /// A program that does not run needs no signal: it reads the files at its start.
 async fn signal(pid_file: &Path, signal: Signal) -> Result<(), UpdateError> {
     let failed = |why: String| {
-        UpdateError::from(format!("cannot signal the process of {}: {why}", pid_file.display()))
+        UpdateError::from(format!(
+            "cannot signal the process of {}: {why}",
+            pid_file.display()
+        ))
     };
     let text = match tokio::fs::read_to_string(pid_file).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         text => text.map_err(|error| failed(io_text(&error)))?,
     };
     // Source: Filesystem Hierarchy Standard 3.0, 3.15.2. `nginx -t` leaves an empty file.
-    let Some(first) = text.trim_start_matches('\u{feff}').split_whitespace().next() else {
+    let Some(first) = text
+        .trim_start_matches('\u{feff}')
+        .split_whitespace()
+        .next()
+    else {
         return Ok(());
     };
-    let pid = first.parse().ok().filter(|id| *id > 0).and_then(Pid::from_raw);
-    match kill_process(pid.ok_or_else(|| failed("it has no process id".to_owned()))?, signal) {
+    let pid = first
+        .parse()
+        .ok()
+        .filter(|id| *id > 0)
+        .and_then(Pid::from_raw);
+    match kill_process(
+        pid.ok_or_else(|| failed("it has no process id".to_owned()))?,
+        signal,
+    ) {
         Ok(()) | Err(Errno::SRCH) => Ok(()),
         Err(error) => Err(failed(io_text(&error.into()))),
     }
@@ -71,9 +94,13 @@ async fn signal(pid_file: &Path, signal: Signal) -> Result<(), UpdateError> {
 
 /// The error goes on after "the command".
 async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), UpdateError> {
-    let Some((name, arguments)) = words.split_first() else { return Ok(()) };
+    let Some((name, arguments)) = words.split_first() else {
+        return Ok(());
+    };
     let (mut command, shown) = (Command::new(name), path.to_string_lossy());
-    command.args(arguments.iter().map(|word| word.replace("{}", &shown))).env("TRIBUNE_PATH", path);
+    command
+        .args(arguments.iter().map(|word| word.replace("{}", &shown)))
+        .env("TRIBUNE_PATH", path);
     let mut output = Vec::new();
     let keep_end = |part: &[u8]| {
         output.extend_from_slice(part);
@@ -85,5 +112,8 @@ async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), Upd
         Ok(None) => format!("took more than {timeout:?}"),
         Err(error) => format!("{name:?} cannot start: {}", io_text(&error)),
     };
-    Err(UpdateError { output: String::from_utf8_lossy(&output).trim().to_owned(), ..why.into() })
+    Err(UpdateError {
+        output: String::from_utf8_lossy(&output).trim().to_owned(),
+        ..why.into()
+    })
 }

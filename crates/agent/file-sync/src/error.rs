@@ -18,20 +18,30 @@ pub(crate) struct UpdateError {
 
 impl UpdateError {
     pub fn after(self, subject: &str) -> UpdateError {
-        UpdateError { cause: format!("{subject} {}", self.cause), ..self }
+        UpdateError {
+            cause: format!("{subject} {}", self.cause),
+            ..self
+        }
     }
 }
 
 impl fmt::Display for UpdateError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let UpdateError { cause, output, .. } = self;
-        if output.is_empty() { out.write_str(cause) } else { write!(out, "{cause}: {output}") }
+        if output.is_empty() {
+            out.write_str(cause)
+        } else {
+            write!(out, "{cause}: {output}")
+        }
     }
 }
 
 impl From<String> for UpdateError {
     fn from(cause: String) -> UpdateError {
-        UpdateError { cause, ..UpdateError::default() }
+        UpdateError {
+            cause,
+            ..UpdateError::default()
+        }
     }
 }
 

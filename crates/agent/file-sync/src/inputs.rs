@@ -94,24 +94,34 @@ impl Inputs {
             keys: BTreeMap::new(),
             services: HashMap::new(),
         };
-        prefixes.into_iter().for_each(|prefix| inputs.follow(Source::Keys(prefix)));
+        prefixes
+            .into_iter()
+            .for_each(|prefix| inputs.follow(Source::Keys(prefix)));
         inputs
     }
 
     /// Follows these services from now on, and no others.
     pub(crate) fn follow_services(&mut self, names: &BTreeSet<String>) {
         let stays = |source: &Source| !matches!(source, Source::Service(it) if !names.contains(it));
-        self.followed.extract_if(|source, _| !stays(source)).for_each(|(_, it)| it.abort());
+        self.followed
+            .extract_if(|source, _| !stays(source))
+            .for_each(|(_, it)| it.abort());
         self.errors.retain(|source, _| stays(source));
         self.services.retain(|name, _| names.contains(name));
-        names.iter().for_each(|name| self.follow(Source::Service(name.clone())));
+        names
+            .iter()
+            .for_each(|name| self.follow(Source::Service(name.clone())));
     }
 
     fn follow(&mut self, source: Source) {
         if self.followed.contains_key(&source) {
             return;
         }
-        let reader = Reader { fetch: self.fetch.clone(), source: source.clone(), last: None };
+        let reader = Reader {
+            fetch: self.fetch.clone(),
+            source: source.clone(),
+            last: None,
+        };
         let (changes, handle) = stream::abortable(stream::unfold(reader, |mut reader| async {
             let change = reader.next().await;
             Some(((reader.source.clone(), change), reader))
@@ -136,13 +146,19 @@ impl Inputs {
         let counts =
             |source: &Source| !matches!(source, Source::Service(it) if !services.contains(it));
         let errors = self.errors.iter().filter(|(source, _)| counts(source));
-        errors.map(|(_, error)| error).max_by_key(|error| error.is_refusal)
+        errors
+            .map(|(_, error)| error)
+            .max_by_key(|error| error.is_refusal)
     }
 
     /// The services that it follows.
     pub(crate) fn followed_services(&self) -> BTreeSet<String> {
         let name = |source: &Source| {
-            if let Source::Service(it) = source { Some(it.clone()) } else { None }
+            if let Source::Service(it) = source {
+                Some(it.clone())
+            } else {
+                None
+            }
         };
         self.followed.keys().filter_map(name).collect()
     }
@@ -153,7 +169,9 @@ impl Inputs {
     }
 
     async fn take_changes(&mut self) {
-        let Some(first) = self.streams.next().await else { return std::future::pending().await };
+        let Some(first) = self.streams.next().await else {
+            return std::future::pending().await;
+        };
         let others = std::iter::from_fn(|| self.streams.next().now_or_never().flatten());
         let all = Vec::from_iter([first].into_iter().chain(others.take(self.followed.len())));
         for (source, result) in all {
@@ -204,9 +222,18 @@ impl Reader {
             text: format!("cannot read {what} {name:?}: {why}"),
             is_refusal,
         };
-        let after = self.last.as_ref().and_then(|last| last.as_deref().ok()).unwrap_or_default();
-        let target = format!("{path}{}?stale&passing{after}", utf8_percent_encode(name, PATH));
-        let answer = (self.fetch)(target).await.map_err(|error| failed(&error, false))?;
+        let after = self
+            .last
+            .as_ref()
+            .and_then(|last| last.as_deref().ok())
+            .unwrap_or_default();
+        let target = format!(
+            "{path}{}?stale&passing{after}",
+            utf8_percent_encode(name, PATH)
+        );
+        let answer = (self.fetch)(target)
+            .await
+            .map_err(|error| failed(&error, false))?;
         let text = || String::from_utf8_lossy(&answer.body);
         match answer.status {
             200 => {}
@@ -218,14 +245,30 @@ impl Reader {
             let all: Vec<Value> = all;
             // The file would lose its instances.
             if all.is_empty() && answer.is_filtered {
-                return Err(failed(&"the token may not read its instances or their nodes", true));
+                return Err(failed(
+                    &"the token may not read its instances or their nodes",
+                    true,
+                ));
             }
-            return Ok((format!("&index={}", answer.index), Data::Service(all.into())));
+            return Ok((
+                format!("&index={}", answer.index),
+                Data::Service(all.into()),
+            ));
         };
         let found = serde_json::from_slice(&answer.body).map_err(|error| failed(&error, true))?;
-        let NodeKeysWithOrigin { keys: NodeKeys { version, steps_index, keys }, origin } = found;
+        let NodeKeysWithOrigin {
+            keys:
+                NodeKeys {
+                    version,
+                    steps_index,
+                    keys,
+                },
+            origin,
+        } = found;
         let restored = 1..origin.as_ref().map_or(0, |it| it.start_index);
-        let has_restored_key = keys.iter().any(|pair| restored.contains(&pair.create_index));
+        let has_restored_key = keys
+            .iter()
+            .any(|pair| restored.contains(&pair.create_index));
         let values = keys
             .into_iter()
             .filter(|pair| !pair.key.ends_with('/'))
@@ -239,7 +282,12 @@ impl Reader {
         let after = format!("&index={}&steps={steps_index}{of_origin}", version.index);
         Ok((
             after,
-            Data::Keys(Keys { version, values: values.collect_map(), origin, has_restored_key }),
+            Data::Keys(Keys {
+                version,
+                values: values.collect_map(),
+                origin,
+                has_restored_key,
+            }),
         ))
     }
 }

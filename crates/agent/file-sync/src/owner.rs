@@ -12,7 +12,10 @@ impl Owner {
     /// Of `user`, `user:group` or `:group`.
     pub(crate) fn find(text: &str) -> Result<Owner, UnknownOwner> {
         let (user, group) = text.split_once(':').unwrap_or((text, ""));
-        Ok(Owner { user: id_of(Account::User, user)?, group: id_of(Account::Group, group)? })
+        Ok(Owner {
+            user: id_of(Account::User, user)?,
+            group: id_of(Account::Group, group)?,
+        })
     }
 }
 
@@ -29,5 +32,8 @@ fn id_of(account: Account, name: &str) -> Result<Option<u32>, UnknownOwner> {
         return Ok(None);
     }
     let id = account.id(name).filter(|id| *id != u32::MAX);
-    id.map(Some).ok_or_else(|| UnknownOwner { name: name.to_owned(), list: account.source() })
+    id.map(Some).ok_or_else(|| UnknownOwner {
+        name: name.to_owned(),
+        list: account.source(),
+    })
 }

@@ -34,12 +34,17 @@ pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
     let status = ran.map_err(failed)?;
     let status = status.ok_or_else(|| format!("{name} takes more than {RENDER_TIME_MAX:?}"))?;
     let mut output = Bytes::from(output);
-    let head = output.iter().position(|byte| *byte == b'\n').map(|end| output.split_to(end + 1));
+    let head = output
+        .iter()
+        .position(|byte| *byte == b'\n')
+        .map(|end| output.split_to(end + 1));
     match head.and_then(|head| serde_json::from_slice::<(Head, usize)>(&head).ok()) {
         Some(((error, used), bytes)) if status.success() && bytes == output.len() => {
             Ok((error.map_or(Ok(output), Err), used))
         }
-        _ => Err(format!("{name} needs too much memory, or is nested too deeply ({status})")),
+        _ => Err(format!(
+            "{name} needs too much memory, or is nested too deeply ({status})"
+        )),
     }
 }
 
@@ -51,7 +56,8 @@ pub fn render_main() -> ExitCode {
         let (error, output) = (result.as_ref().err(), result.as_deref().unwrap_or_default());
         let head = serde_json::to_string(&((error, used), output.len()))?;
         let mut out = io::stdout().lock();
-        out.write_all(&[head.as_bytes(), b"\n", output].concat()).and_then(|()| out.flush())
+        out.write_all(&[head.as_bytes(), b"\n", output].concat())
+            .and_then(|()| out.flush())
     };
     run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }

@@ -75,7 +75,10 @@ impl SyncSettings {
     }
 
     fn mistake(&self) -> Option<SettingsError> {
-        let lengths = [self.destination().as_os_str().len(), self.prefix_text().len()];
+        let lengths = [
+            self.destination().as_os_str().len(),
+            self.prefix_text().len(),
+        ];
         Some(match (&self.folder, &self.template, &self.file) {
             (Some(_), None, None) if self.prefix.is_none() => SettingsError::NoPrefix,
             (Some(_), Some(_), _) | (Some(_), _, Some(_)) | (None, None, _) | (None, _, None) => {
@@ -97,7 +100,10 @@ impl SyncSettings {
 
     /// The folder or the file.
     pub fn destination(&self) -> &Path {
-        self.folder.as_deref().or(self.file.as_deref()).unwrap_or(Path::new(""))
+        self.folder
+            .as_deref()
+            .or(self.file.as_deref())
+            .unwrap_or(Path::new(""))
     }
 
     pub(crate) fn prefix_text(&self) -> &str {
@@ -105,9 +111,14 @@ impl SyncSettings {
     }
 
     pub(crate) fn mode_bits(&self) -> Result<Option<u32>, SettingsError> {
-        let Some(mode) = &self.mode else { return Ok(None) };
-        let bits = u32::from_str_radix(mode, 8).ok().filter(|bits| *bits <= 0o777);
-        bits.map(Some).ok_or_else(|| SettingsError::InvalidMode(mode.clone()))
+        let Some(mode) = &self.mode else {
+            return Ok(None);
+        };
+        let bits = u32::from_str_radix(mode, 8)
+            .ok()
+            .filter(|bits| *bits <= 0o777);
+        bits.map(Some)
+            .ok_or_else(|| SettingsError::InvalidMode(mode.clone()))
     }
 }
 
@@ -159,14 +170,32 @@ mod tests {
     fn a_mistake_is_named() {
         for (block, expected) in [
             (json!({ "folder": "a" }), "needs a prefix"),
-            (json!({ "prefix": "a", "template": "t" }), "a template and a file"),
+            (
+                json!({ "prefix": "a", "template": "t" }),
+                "a template and a file",
+            ),
             (json!({ "prefix": "a", "folder": "" }), "folder is empty"),
             (json!({ "template": "t", "file": ".." }), "must name a file"),
-            (json!({ "prefix": "a", "folder": "a", "mode": 644 }), "needs quotes"),
-            (json!({ "prefix": "a", "folder": "a", "mode": "4755" }), "is not an octal mode"),
-            (json!({ "prefix": "a", "folder": "a", "signal": "HUP" }), "must be set together"),
-            (json!({ "prefix": "a", "folder": "a", "signal": "HOP" }), "\"HOP\""),
-            (json!({ "prefix": "a", "foldr": "a" }), "unknown field `foldr`"),
+            (
+                json!({ "prefix": "a", "folder": "a", "mode": 644 }),
+                "needs quotes",
+            ),
+            (
+                json!({ "prefix": "a", "folder": "a", "mode": "4755" }),
+                "is not an octal mode",
+            ),
+            (
+                json!({ "prefix": "a", "folder": "a", "signal": "HUP" }),
+                "must be set together",
+            ),
+            (
+                json!({ "prefix": "a", "folder": "a", "signal": "HOP" }),
+                "\"HOP\"",
+            ),
+            (
+                json!({ "prefix": "a", "foldr": "a" }),
+                "unknown field `foldr`",
+            ),
         ] {
             let error = SyncSettings::parse(&block).unwrap_err().to_string();
             assert!(error.contains(expected), "{block}: {error}");

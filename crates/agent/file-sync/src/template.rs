@@ -44,11 +44,15 @@ pub(crate) fn render(data: Job) -> Rendered {
     let output = read(path).and_then(|source| {
         let (name, mut output) = (path.to_string_lossy(), Output(Vec::new()));
         let keys = Value::from_pairs(
-            data.keys.iter().filter_map(|(name, it)| Some((&**name, it.as_deref()?))),
+            data.keys
+                .iter()
+                .filter_map(|(name, it)| Some((&**name, it.as_deref()?))),
         );
         let rendered = environment(data, used.clone()).and_then(|environment| {
             let template = environment.template_from_named_str(&name, &source)?;
-            template.render_captured_to(context! { keys }, &mut output).map(drop)
+            template
+                .render_captured_to(context! { keys }, &mut output)
+                .map(drop)
         });
         match rendered {
             Ok(()) => Ok(output.0.into()),
@@ -64,14 +68,19 @@ pub(crate) fn render(data: Job) -> Rendered {
             }),
         }
     });
-    (output, std::mem::take(&mut used.lock().unwrap_or_else(PoisonError::into_inner)))
+    (
+        output,
+        std::mem::take(&mut used.lock().unwrap_or_else(PoisonError::into_inner)),
+    )
 }
 
 fn read(path: &Path) -> Result<String, String> {
     let failed = |why: &str| format!("cannot read the template {}: {why}", path.display());
     let mut bytes = Vec::new();
     let read = std::fs::metadata(path).and_then(|found| match found.is_file() {
-        true => std::fs::File::open(path)?.take(SOURCE_BYTES_MAX + 1).read_to_end(&mut bytes),
+        true => std::fs::File::open(path)?
+            .take(SOURCE_BYTES_MAX + 1)
+            .read_to_end(&mut bytes),
         false => Err(io::Error::other("it is not a regular file")),
     });
     if read.map_err(|error| failed(&io_text(&error)))? as u64 > SOURCE_BYTES_MAX {
@@ -82,39 +91,58 @@ fn read(path: &Path) -> Result<String, String> {
 }
 
 fn environment(
-    Job { prefix, keys, services, .. }: Job,
+    Job {
+        prefix,
+        keys,
+        services,
+        ..
+    }: Job,
     used: Arc<Mutex<BTreeSet<String>>>,
 ) -> Result<Environment<'static>, Error> {
     let invalid = |why: String| Error::new(ErrorKind::InvalidOperation, why);
     let mut environment = Environment::new();
     let mut syntax = SyntaxConfig::builder();
-    syntax.keep_trailing_newline(true).trim_blocks(true).lstrip_blocks(true);
+    syntax
+        .keep_trailing_newline(true)
+        .trim_blocks(true)
+        .lstrip_blocks(true);
     environment.set_syntax(syntax.build()?);
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_fuel(Some(INSTRUCTIONS_MAX));
     undefined_names::refuse(&mut environment);
     environment.add_function("key", move |name: String, default: Option<Value>| {
-        let Some(prefix) = &prefix else { return Err(invalid("key() needs a prefix".into())) };
+        let Some(prefix) = &prefix else {
+            return Err(invalid("key() needs a prefix".into()));
+        };
         let (found, why) = match keys.get(&name) {
             Some(text) => (text.as_deref().map(Value::from), "is not UTF-8"),
             None => (default, "does not exist"),
         };
         found.ok_or_else(|| invalid(format!("the key \"{prefix}{name}\" {why}")))
     });
-    let services: HashMap<String, Value> =
-        services.into_iter().map(|(name, all)| (name, instances(&all))).collect();
+    let services: HashMap<String, Value> = services
+        .into_iter()
+        .map(|(name, all)| (name, instances(&all)))
+        .collect();
     environment.add_function("service", move |name: String| {
         let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);
         if used.len() >= SERVICES_MAX && !used.contains(&name) {
-            return Err(invalid(format!("a template can use at most {SERVICES_MAX} services")));
+            return Err(invalid(format!(
+                "a template can use at most {SERVICES_MAX} services"
+            )));
         }
-        let found = services.get(&name).cloned().unwrap_or_else(|| instances(&Json::Null));
+        let found = services
+            .get(&name)
+            .cloned()
+            .unwrap_or_else(|| instances(&Json::Null));
         used.insert(name);
         Ok(found)
     });
     environment.add_filter("fromjson", move |text: String| {
         let parsed = serde_json::from_slice::<Json>(text.as_bytes());
-        parsed.map(|json| Value::from(Serde(json))).map_err(|error| invalid(error.to_string()))
+        parsed
+            .map(|json| Value::from(Serde(json)))
+            .map_err(|error| invalid(error.to_string()))
     });
     Ok(environment)
 }
@@ -122,7 +150,12 @@ fn environment(
 /// From the answer of the health API.
 fn instances(all: &Json) -> Value {
     let instance = |entry: &Json| {
-        let field = |path| entry.pointer(path).filter(|it| !it.is_null() && *it != "").cloned();
+        let field = |path| {
+            entry
+                .pointer(path)
+                .filter(|it| !it.is_null() && *it != "")
+                .cloned()
+        };
         Value::from(Serde(json!({
             "id": field("/Service/ID"),
             "node": field("/Node/Node"),
@@ -165,7 +198,12 @@ mod tests {
         let service = json!({ "Address": "", "Port": 80 });
         let web = json!([{ "Node": { "Address": "10.0.0.1" }, "Service": service }]);
         let (prefix, services) = (Some("app/".to_owned()), [("web".to_owned(), web)].into());
-        render(Job { path: file.path().into(), prefix, keys: keys.into(), services })
+        render(Job {
+            path: file.path().into(),
+            prefix,
+            keys: keys.into(),
+            services,
+        })
     }
 
     #[test]
@@ -173,7 +211,10 @@ mod tests {
         let source = "{{ key('db/host') }} {{ key('no', 1) }} {{ (keys.j | fromjson).n[0] }}\n\
             {% for s in service('web') + service('db') %}\n\
             {{ s.address }}:{{ s.port }}\n{% endfor %}\n";
-        for source in [source.to_owned(), format!("\u{feff}{}", source.replace('\n', "\r\n"))] {
+        for source in [
+            source.to_owned(),
+            format!("\u{feff}{}", source.replace('\n', "\r\n")),
+        ] {
             let (output, used) = rendered(&source);
             assert_eq!(output.unwrap(), "<a> 1 7\n10.0.0.1:80\n");
             assert_eq!(Vec::from_iter(used), ["db", "web"]);
@@ -198,7 +239,12 @@ mod tests {
             min(attribute='typo') max(attribute='typo.a') groupby('typo') selectattr('typo') \
             rejectattr('typo','eq',1) selectattr('port','eq',typo) sort(reverse=typo) join(typo)";
         let of_mapped = "list join sum sort unique max select reject('eq',1) pprint string";
-        let others = ["1 is eq(typo)", "1 is in([typo])", "'%s' | format(typo)", "[1] | zip(typo)"];
+        let others = [
+            "1 is eq(typo)",
+            "1 is in([typo])",
+            "'%s' | format(typo)",
+            "[1] | zip(typo)",
+        ];
         let all = |start: &str, ends: &str| {
             Vec::from_iter(ends.split(' ').map(|end| format!("{start} {end}")))
         };
@@ -210,7 +256,9 @@ mod tests {
             others.map(str::to_owned).into(),
         ];
         for expression in expressions.concat() {
-            let error = rendered(&format!("{{{{ {expression} }}}}")).0.expect_err(&expression);
+            let error = rendered(&format!("{{{{ {expression} }}}}"))
+                .0
+                .expect_err(&expression);
             assert!(error.contains("undefined value"), "{expression}: {error}");
         }
     }
@@ -221,24 +269,45 @@ mod tests {
             ("keys.no | default('a') | upper", "A"),
             ("1 if keys.no is undefined and keys.j is string", "1"),
             ("('a' if false) | trim", ""),
-            ("web | selectattr('meta.a', 'defined') | selectattr('meta.a', 'eq', 1) | length", "0"),
-            ("web | map(attribute='meta.a') | select('defined') | list", "[]"),
+            (
+                "web | selectattr('meta.a', 'defined') | selectattr('meta.a', 'eq', 1) | length",
+                "0",
+            ),
+            (
+                "web | map(attribute='meta.a') | select('defined') | list",
+                "[]",
+            ),
             ("web | map(attribute='meta.a') | select | list", "[]"),
             ("web | selectattr('meta.version', 'eq', 'v2') | length", "0"),
-            ("web | rejectattr('meta.canary') | sort(attribute='meta.rank') | length", "1"),
+            (
+                "web | rejectattr('meta.canary') | sort(attribute='meta.rank') | length",
+                "1",
+            ),
             ("{'a': 1} | items | map(attribute=0) | join", "a"),
             ("web | groupby('port') | map(attribute=0) | join", "80"),
             ("1 if keys.no is sameas true else 2", "2"),
             ("[{'a': 1}] | rejectattr('disabled') | length", "1"),
-            ("[{'a': 1}, {'rank': 1}] | sort(attribute='rank') | length", "2"),
+            (
+                "[{'a': 1}, {'rank': 1}] | sort(attribute='rank') | length",
+                "2",
+            ),
             ("1 if keys.no is string or keys.no is mapping else 2", "2"),
-            ("web | map(attribute='meta.a') | map('default', 1) | sum", "1"),
+            (
+                "web | map(attribute='meta.a') | map('default', 1) | sum",
+                "1",
+            ),
             ("[1, keys.no] | max + [2, keys.no] | sum", "3"),
             ("'a' if 1 in [keys.no, 1]", "a"),
             ("web | map(attribute='meta.a') | first | default(2)", "2"),
             ("web | map(attribute='meta.a', default=3) | join", "3"),
-            ("web | groupby('meta.a', default='b') | map('first') | join", "b"),
-            ("web | sort(attribute='address, port', reverse=true) | join(attribute='port')", "80"),
+            (
+                "web | groupby('meta.a', default='b') | map('first') | join",
+                "b",
+            ),
+            (
+                "web | sort(attribute='address, port', reverse=true) | join(attribute='port')",
+                "80",
+            ),
         ] {
             let source = format!("{{% set web = service('web') %}}{{{{ {expression} }}}}");
             assert_eq!(rendered(&source).0, Ok(expected.into()), "{expression}");
@@ -253,9 +322,18 @@ mod tests {
             ("{{ typo }}", "undefined"),
             ("{{ {'a': [keys.typo]} | tojson }}", "undefined"),
             ("{{ ['a', keys.typo] | join(',') }}", "undefined"),
-            ("{{ [{'a': 1}] | join(',', attribute='typo') }}", "undefined"),
-            ("{% set n = namespace() %}{% set n.x = n %}{{ n }}", "nested too deeply"),
-            ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "recursion"),
+            (
+                "{{ [{'a': 1}] | join(',', attribute='typo') }}",
+                "undefined",
+            ),
+            (
+                "{% set n = namespace() %}{% set n.x = n %}{{ n }}",
+                "nested too deeply",
+            ),
+            (
+                "{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}",
+                "recursion",
+            ),
         ] {
             assert_refused(source, expected);
         }
@@ -266,9 +344,18 @@ mod tests {
     fn an_endless_template_is_stopped() {
         let forever = "{% for a in range(99999) %}{% for b in range(99999) %}";
         for (source, expected) in [
-            (&*format!("{forever}{{% endfor %}}{{% endfor %}}"), "takes too long"),
-            ("{% for a in range(9999) %}{{ range(99999) | sum }}{% endfor %}", "takes too long"),
-            (&format!("{forever}{}{{% endfor %}}{{% endfor %}}", "x".repeat(999)), "32 MiB"),
+            (
+                &*format!("{forever}{{% endfor %}}{{% endfor %}}"),
+                "takes too long",
+            ),
+            (
+                "{% for a in range(9999) %}{{ range(99999) | sum }}{% endfor %}",
+                "takes too long",
+            ),
+            (
+                &format!("{forever}{}{{% endfor %}}{{% endfor %}}", "x".repeat(999)),
+                "32 MiB",
+            ),
         ] {
             assert_refused(source, expected);
         }

@@ -38,15 +38,24 @@ const FILTERS: [(&str, Depth); 5] = [
          lines list lower reject reverse round safe select slice split title trim upper zip",
         Depth::Arguments,
     ),
-    ("dictsort pprint replace string tojson urlencode", Depth::Items),
+    (
+        "dictsort pprint replace string tojson urlencode",
+        Depth::Items,
+    ),
     ("max min sort unique", Depth::AnyItem(None)),
     ("groupby sum", Depth::AnyItem(Some(1))),
     ("rejectattr selectattr", Depth::Optional(Some(1))),
 ];
 
 const TESTS: [(&str, Depth); 2] = [
-    ("divisibleby endingwith even lower odd startingwith upper", Depth::Arguments),
-    ("== != < <= > >= eq equalto ge greaterthan gt in le lessthan lt ne", Depth::Items),
+    (
+        "divisibleby endingwith even lower odd startingwith upper",
+        Depth::Arguments,
+    ),
+    (
+        "== != < <= > >= eq equalto ge greaterthan gt in le lessthan lt ne",
+        Depth::Items,
+    ),
 ];
 
 /// Replaces the built-in filters and tests with ones that check their arguments first.
@@ -59,35 +68,66 @@ pub(crate) fn refuse(environment: &mut Environment<'static>) {
     let built_in = Arc::new(environment.clone());
     for (name, depth) in names(&FILTERS) {
         let built_in = built_in.clone();
-        environment.add_filter(name, move |state: &State, arguments: Rest<ValueOrKwargs>| {
-            let arguments = checked(state, depth, arguments)?;
-            run_in(&built_in, state, |other| other.apply_filter(name, &arguments))
-        });
+        environment.add_filter(
+            name,
+            move |state: &State, arguments: Rest<ValueOrKwargs>| {
+                let arguments = checked(state, depth, arguments)?;
+                run_in(&built_in, state, |other| {
+                    other.apply_filter(name, &arguments)
+                })
+            },
+        );
     }
     for (name, depth) in names(&TESTS) {
         let built_in = built_in.clone();
-        environment.add_test(name, move |state: &State, arguments: Rest<ValueOrKwargs>| {
-            let arguments = checked(state, depth, arguments)?;
-            run_in(&built_in, state, |other| other.perform_test(name, &arguments))
-        });
+        environment.add_test(
+            name,
+            move |state: &State, arguments: Rest<ValueOrKwargs>| {
+                let arguments = checked(state, depth, arguments)?;
+                run_in(&built_in, state, |other| {
+                    other.perform_test(name, &arguments)
+                })
+            },
+        );
     }
     // These need the template's own state: they call other filters, or escape text.
     for (name, depth, filter) in [
-        ("map", Depth::Optional(None), Value::from_function(filters::map)),
-        ("join", Depth::EachItem(Some(2)), Value::from_function(filters::join)),
-        ("format", Depth::Items, Value::from_function(filters::format)),
-        ("escape", Depth::Items, Value::from_function(filters::escape)),
+        (
+            "map",
+            Depth::Optional(None),
+            Value::from_function(filters::map),
+        ),
+        (
+            "join",
+            Depth::EachItem(Some(2)),
+            Value::from_function(filters::join),
+        ),
+        (
+            "format",
+            Depth::Items,
+            Value::from_function(filters::format),
+        ),
+        (
+            "escape",
+            Depth::Items,
+            Value::from_function(filters::escape),
+        ),
         ("e", Depth::Items, Value::from_function(filters::escape)),
     ] {
-        environment.add_filter(name, move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
-            let arguments = checked(state, depth, arguments)?;
-            filter.call(state, &arguments)
-        });
+        environment.add_filter(
+            name,
+            move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
+                let arguments = checked(state, depth, arguments)?;
+                filter.call(state, &arguments)
+            },
+        );
     }
 }
 
 fn names(table: &[(&'static str, Depth)]) -> impl Iterator<Item = (&'static str, Depth)> {
-    table.iter().flat_map(|&(names, depth)| names.split(' ').map(move |name| (name, depth)))
+    table
+        .iter()
+        .flat_map(|&(names, depth)| names.split(' ').map(move |name| (name, depth)))
 }
 
 /// The work counts against the limit of the template.
@@ -109,18 +149,32 @@ fn checked(
 ) -> Result<Vec<Value>, Error> {
     let arguments = arguments.into_values();
     let (positional, named): (&[Value], Kwargs) = from_args(&arguments)?;
-    positional.iter().try_for_each(|value| require(state, value))?;
-    named.args().try_for_each(|name| require(state, &named.peek::<Value>(name)?))?;
-    let items = || positional.first().and_then(|list| list.try_iter().ok()).into_iter().flatten();
+    positional
+        .iter()
+        .try_for_each(|value| require(state, value))?;
+    named
+        .args()
+        .try_for_each(|name| require(state, &named.peek::<Value>(name)?))?;
+    let items = || {
+        positional
+            .first()
+            .and_then(|list| list.try_iter().ok())
+            .into_iter()
+            .flatten()
+    };
     // An attribute may also be a number.
     let paths = |position: Attribute| {
         let given = position.and_then(|position| positional.get(position).cloned());
-        let given = given.or(named.peek("attribute")?).filter(|given| !given.is_none());
+        let given = given
+            .or(named.peek("attribute")?)
+            .filter(|given| !given.is_none());
         Ok::<_, Error>(given.map(|given| given.to_string()).unwrap_or_default())
     };
     match depth {
         Depth::Arguments => {}
-        Depth::Items => arguments.iter().try_for_each(|value| require_items(state, value))?,
+        Depth::Items => arguments
+            .iter()
+            .try_for_each(|value| require_items(state, value))?,
         // `groupby` and `map` have a default for the items that lack the attribute.
         _ if named.has("default") => {}
         Depth::EachItem(position) => {
@@ -132,7 +186,11 @@ fn checked(
         }
         Depth::AnyItem(position) => require_in_any(state, items, &paths(position)?)?,
         Depth::Optional(position) => {
-            require_in_any(state, || items().take(1).filter(is_instance), &paths(position)?)?;
+            require_in_any(
+                state,
+                || items().take(1).filter(is_instance),
+                &paths(position)?,
+            )?;
         }
     }
     Ok(arguments)
@@ -149,7 +207,10 @@ fn require_in_any<I: Iterator<Item = Value>>(
         let mut last = None;
         for item in items() {
             state.consume_fuel(1)?;
-            if !last.insert(field(&item, name).unwrap_or_default()).is_undefined() {
+            if !last
+                .insert(field(&item, name).unwrap_or_default())
+                .is_undefined()
+            {
                 break;
             }
         }
@@ -161,7 +222,9 @@ fn require_in_any<I: Iterator<Item = Value>>(
 /// All instances of `service()` have the same fields.
 fn is_instance(item: &Value) -> bool {
     let has = |name| item.get_attr(name).is_ok_and(|value| !value.is_undefined());
-    ["node", "address", "port", "tags", "meta"].into_iter().all(has)
+    ["node", "address", "port", "tags", "meta"]
+        .into_iter()
+        .all(has)
 }
 
 /// Follows a path such as `meta.zone` or `tags.0`. The empty one is the item itself.
@@ -175,7 +238,11 @@ fn field(item: &Value, path: &str) -> Result<Value, Error> {
 
 fn require(state: &State, value: &Value) -> Result<(), Error> {
     // This filter accepts the result of an `if` without `else`, and no other undefined value.
-    if value.is_undefined() { filters::string(state, value).map(drop) } else { Ok(()) }
+    if value.is_undefined() {
+        filters::string(state, value).map(drop)
+    } else {
+        Ok(())
+    }
 }
 
 /// Checks the items of lists and maps too.
@@ -192,7 +259,10 @@ fn require_items(state: &State, value: &Value) -> Result<(), Error> {
         if is_map || matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable) {
             for item in value.try_iter().into_iter().flatten() {
                 state.consume_fuel(1)?;
-                pending.push((if is_map { value.get_item(&item)? } else { item }, level + 1));
+                pending.push((
+                    if is_map { value.get_item(&item)? } else { item },
+                    level + 1,
+                ));
             }
         }
         next = pending.pop();

@@ -65,7 +65,10 @@ pub(crate) enum Denial {
 
 impl RemoteAgent {
     pub fn new(client: Client) -> RemoteAgent {
-        RemoteAgent { client, queries: QueryLimit::default() }
+        RemoteAgent {
+            client,
+            queries: QueryLimit::default(),
+        }
     }
 }
 
@@ -104,10 +107,16 @@ impl AgentApi for RemoteAgent {
 
 impl Denial {
     pub fn of(error: &Error) -> Option<Denial> {
-        let Error::Status { status: 403, body } = error else { return None };
+        let Error::Status { status: 403, body } = error else {
+            return None;
+        };
         // The feed names the setting when another route with the same data is blocked.
         let is_blocked = body.contains(ENDPOINT_BLOCKED) || body.contains("block_endpoints");
-        Some(if is_blocked { Denial::BlockedEndpoint } else { Denial::Token })
+        Some(if is_blocked {
+            Denial::BlockedEndpoint
+        } else {
+            Denial::Token
+        })
     }
 }
 

@@ -45,7 +45,9 @@ async fn follow(feed: &Feed, api: &dyn AgentApi, identities: Identities) {
 
 async fn wait_for_certificate(mut identities: Identities) {
     loop {
-        let Some(identity) = identities.borrow_and_update().clone() else { return };
+        let Some(identity) = identities.borrow_and_update().clone() else {
+            return;
+        };
         tokio::select! {
             () = identity.caller.ready() => return,
             Ok(()) = identities.changed() => {}

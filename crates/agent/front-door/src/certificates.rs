@@ -52,9 +52,16 @@ impl CertificateWork {
         };
         *acme.lock() = Acme::start(settings, store.clone(), cluster.clone(), data_dir)?;
         if settings.tls.acme.is_some() {
-            work.tasks.spawn(boxed(follow_names(edge.clone(), acme.clone(), progress.clone())));
+            work.tasks.spawn(boxed(follow_names(
+                edge.clone(),
+                acme.clone(),
+                progress.clone(),
+            )));
         }
-        let listener = settings.listeners.iter().min_by_key(|listener| !listener.has_tls);
+        let listener = settings
+            .listeners
+            .iter()
+            .min_by_key(|listener| !listener.has_tls);
         if let Some(listener) = listener.filter(|_| settings.tls.has_files()) {
             let certificates = edge.certificates().clone();
             let files = move || CertificateFile::of_store(&certificates);
@@ -91,7 +98,9 @@ impl SharedAcme {
 
     /// False if a file of the `acme` block has changed since it was read, or could not be used.
     pub fn is_current(&self, has_block: bool) -> bool {
-        self.lock().as_ref().map_or(!has_block, Acme::has_current_files)
+        self.lock()
+            .as_ref()
+            .map_or(!has_block, Acme::has_current_files)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Acme>> {
@@ -100,7 +109,11 @@ impl SharedAcme {
 }
 
 async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
-    let _ = progress.is_complete.subscribe().wait_for(|is_complete| *is_complete).await;
+    let _ = progress
+        .is_complete
+        .subscribe()
+        .wait_for(|is_complete| *is_complete)
+        .await;
     let mut changes = edge.tls_host_changes();
     changes.mark_changed();
     let mut warned = BTreeSet::new();
@@ -135,6 +148,9 @@ mod tests {
     #[test]
     fn an_acme_block_that_did_not_start_is_tried_again_at_the_next_reload() {
         let stopped = SharedAcme::default();
-        assert_eq!([true, false].map(|has_block| stopped.is_current(has_block)), [false, true]);
+        assert_eq!(
+            [true, false].map(|has_block| stopped.is_current(has_block)),
+            [false, true]
+        );
     }
 }

@@ -12,7 +12,13 @@ use tribune_routes::settings::Settings;
 
 /// The files and directories that [`check`] reads.
 pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
-    let Settings { tls, routes, middlewares, tracing, .. } = &*config.settings;
+    let Settings {
+        tls,
+        routes,
+        middlewares,
+        tracing,
+        ..
+    } = &*config.settings;
     let mut files = vec![&config.balancer.instance_ca_file];
     for pair in &tls.certificates {
         files.push(&pair.cert_file);
@@ -25,16 +31,28 @@ pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
     }
     if let Some(acme) = &tls.acme {
         files.extend(&acme.ca_file);
-        files.extend(acme.external_account.iter().map(|account| &account.key_file));
+        files.extend(
+            acme.external_account
+                .iter()
+                .map(|account| &account.key_file),
+        );
     }
-    for steps in routes.iter().map(|route| &route.steps).chain(middlewares.values()) {
+    for steps in routes
+        .iter()
+        .map(|route| &route.steps)
+        .chain(middlewares.values())
+    {
         for step in steps {
             if let Step::BasicAuth(auth) = step {
                 files.extend(&auth.users_file);
             }
         }
     }
-    files.into_iter().filter(|file| !file.is_empty()).map(Path::new).collect()
+    files
+        .into_iter()
+        .filter(|file| !file.is_empty())
+        .map(Path::new)
+        .collect()
 }
 
 /// It writes nothing, so it leaves the access log alone.
@@ -42,7 +60,10 @@ pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
 /// # Errors
 /// If a file cannot be used.
 pub fn check(config: &FrontDoorConfig) -> Result<(), Failure> {
-    let settings = Settings { access_log: None, ..Settings::clone(&config.settings) };
+    let settings = Settings {
+        access_log: None,
+        ..Settings::clone(&config.settings)
+    };
     load(settings, config.balancer.clone(), Instance::default()).map(drop)
 }
 

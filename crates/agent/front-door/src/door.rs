@@ -79,14 +79,22 @@ impl Ready {
         earlier: Option<&FrontDoor>,
     ) -> Result<Ready, Failure> {
         let (balancer, own_place) = (config.balancer.clone(), place.instance.clone());
-        let (mut settings, datacenter) =
-            (Settings::clone(&config.settings), balancer.datacenter.clone());
-        settings.tags.datacenter.clone_from(if datacenter.is_empty() {
-            &place.datacenter
-        } else {
-            &datacenter
-        });
-        let interest = Interest { settings: Arc::new(settings.clone()), datacenter };
+        let (mut settings, datacenter) = (
+            Settings::clone(&config.settings),
+            balancer.datacenter.clone(),
+        );
+        settings
+            .tags
+            .datacenter
+            .clone_from(if datacenter.is_empty() {
+                &place.datacenter
+            } else {
+                &datacenter
+            });
+        let interest = Interest {
+            settings: Arc::new(settings.clone()),
+            datacenter,
+        };
         let mut config =
             spawn_blocking(move || check::load(settings, balancer, own_place)).await??;
         let kept = earlier.and_then(|earlier| earlier.identity.borrow().clone());
@@ -98,12 +106,19 @@ impl Ready {
         if let Some(caller) = identity.as_ref().map(|identity| identity.caller.clone()) {
             config = config
                 .with_mesh_lifetimes(caller.lifetimes())
-                .with_mesh(Arc::new(move |service, datacenter| caller.tls(service, datacenter)));
+                .with_mesh(Arc::new(move |service, datacenter| {
+                    caller.tls(service, datacenter)
+                }));
         }
         if let Some(identity) = identity.as_ref().map(Arc::downgrade) {
             config = config.with_mesh_refusal(move || identity.upgrade()?.refusal());
         }
-        Ok(Ready { interest, config, identity, data_dir: place.data_dir.clone() })
+        Ok(Ready {
+            interest,
+            config,
+            identity,
+            data_dir: place.data_dir.clone(),
+        })
     }
 }
 
@@ -119,8 +134,10 @@ impl FrontDoor {
     ) -> Result<FrontDoor, Failure> {
         let edge = Edge::new(ready.config);
         let ordered = Store::attach(edge.certificates());
-        let (interest, identity) =
-            (watch::Sender::new(ready.interest), watch::Sender::new(ready.identity));
+        let (interest, identity) = (
+            watch::Sender::new(ready.interest),
+            watch::Sender::new(ready.identity),
+        );
         let (progress, mut followers) = (Arc::<Progress>::default(), JoinSet::new());
         followers.spawn(boxed(backends::follow_all(
             edge.clone(),
@@ -148,7 +165,9 @@ impl FrontDoor {
             followers,
         };
         // In this order, the first handshake already waits for its certificate.
-        door.start_certificate_work().and_then(|()| door.serve(sockets)).map(|()| door)
+        door.start_certificate_work()
+            .and_then(|()| door.serve(sockets))
+            .map(|()| door)
     }
 
     /// Follows other settings from the next request on.
@@ -156,7 +175,10 @@ impl FrontDoor {
     /// # Errors
     /// As [`FrontDoor::start`]. The rest of the settings apply.
     pub fn change(&mut self, ready: Ready, sockets: &[TcpListener]) -> Result<(), Failure> {
-        let (old, new) = (self.interest.borrow().settings.clone(), ready.interest.settings.clone());
+        let (old, new) = (
+            self.interest.borrow().settings.clone(),
+            ready.interest.settings.clone(),
+        );
         self.identity.send_replace(ready.identity);
         self.edge.change(ready.config);
         self.interest.send_if_modified(|interest| {
@@ -167,7 +189,11 @@ impl FrontDoor {
         // An order under way would be interrupted.
         let is_same = (&old.tls, &old.listeners) == (&new.tls, &new.listeners)
             && self.acme.is_current(new.tls.acme.is_some());
-        let started = if is_same { Ok(()) } else { self.start_certificate_work() };
+        let started = if is_same {
+            Ok(())
+        } else {
+            self.start_certificate_work()
+        };
         self.serve(sockets).and(started)
     }
 
@@ -176,7 +202,8 @@ impl FrontDoor {
         &mut self,
         watch: impl FnOnce(Arc<CertificateStore>) -> F,
     ) {
-        self.followers.spawn(boxed(watch(self.edge.certificates().clone())));
+        self.followers
+            .spawn(boxed(watch(self.edge.certificates().clone())));
     }
 
     /// The proxies that a reload has replaced. To drop one waits for its requests.
@@ -192,7 +219,10 @@ impl FrontDoor {
     pub fn observer(&self) -> Observer {
         let listener = |Port { listener, proxy }: &Port| {
             // For `0.0.0.0`, the socket may have `::`.
-            (listener.name.clone(), SocketAddr::new(listener.address.ip(), proxy.address().port()))
+            (
+                listener.name.clone(),
+                SocketAddr::new(listener.address.ip(), proxy.address().port()),
+            )
         };
         Observer {
             edge: self.edge.clone(),
@@ -204,7 +234,11 @@ impl FrontDoor {
 
     fn examiner(&self) -> Examiner {
         let (edge, progress) = (self.edge.clone(), self.progress.clone());
-        Examiner { edge, progress, identity: self.identity.subscribe() }
+        Examiner {
+            edge,
+            progress,
+            identity: self.identity.subscribe(),
+        }
     }
 
     /// Gives each listener of the settings a proxy. One that has changed gets a new one, since open
@@ -212,7 +246,8 @@ impl FrontDoor {
     fn serve(&mut self, sockets: &[TcpListener]) -> Result<(), Failure> {
         let settings = self.interest.borrow().settings.clone();
         let challenges = |_| Arc::new(OpenChallenges(self.ordered.clone())) as Arc<dyn Challenges>;
-        self.edge.set_challenges(settings.tls.acme.as_ref().map(challenges));
+        self.edge
+            .set_challenges(settings.tls.acme.as_ref().map(challenges));
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let (mut earlier, mut result) = (std::mem::take(&mut self.ports), Ok(()));
         for (listener, socket) in settings.listeners.iter().zip(sockets) {
@@ -226,11 +261,15 @@ impl FrontDoor {
                 continue;
             }
             match Proxy::start(rules, socket, threads) {
-                Ok(proxy) => self.ports.push(Port { listener: listener.clone(), proxy }),
+                Ok(proxy) => self.ports.push(Port {
+                    listener: listener.clone(),
+                    proxy,
+                }),
                 Err(error) => result = Err(error.into()),
             }
         }
-        self.replaced.extend(earlier.into_iter().map(|port| port.proxy));
+        self.replaced
+            .extend(earlier.into_iter().map(|port| port.proxy));
         result
     }
 
@@ -256,7 +295,11 @@ impl Drop for FrontDoor {
     /// All listeners share one `drain_timeout`. The followers end afterwards, since requests need
     /// their instances until the end.
     fn drop(&mut self) {
-        let proxies = self.ports.drain(..).map(|port| port.proxy).chain(self.replaced.drain(..));
+        let proxies = self
+            .ports
+            .drain(..)
+            .map(|port| port.proxy)
+            .chain(self.replaced.drain(..));
         std::thread::scope(|threads| {
             for proxy in proxies {
                 // Without a thread, the proxy ends here.

@@ -37,7 +37,10 @@ impl FakeAgent {
     pub fn streaming(
         events: impl Fn(&[(&'static str, String)]) -> Result<String, Error> + Send + Sync + 'static,
     ) -> FakeAgent {
-        FakeAgent { stream: Box::new(events), ..FakeAgent::reading(|_| ready(Err(not_found()))) }
+        FakeAgent {
+            stream: Box::new(events),
+            ..FakeAgent::reading(|_| ready(Err(not_found())))
+        }
     }
 }
 
@@ -56,7 +59,9 @@ impl AgentApi for FakeAgent {
         params: Vec<(&'static str, String)>,
     ) -> BoxFuture<'_, Result<Parts, Error>> {
         let parts = |events: String| -> Parts {
-            stream::iter([Ok(events.into())]).chain(stream::pending()).boxed()
+            stream::iter([Ok(events.into())])
+                .chain(stream::pending())
+                .boxed()
         };
         ready((self.stream)(&params).map(parts)).boxed()
     }
@@ -71,7 +76,12 @@ impl AgentApi for FakeAgent {
 }
 
 pub fn found(index: u64, body: &serde_json::Value) -> Fetched {
-    Fetched { status: 200, index, is_filtered: false, body: body.to_string().into() }
+    Fetched {
+        status: 200,
+        index,
+        is_filtered: false,
+        body: body.to_string().into(),
+    }
 }
 
 fn not_found() -> Error {

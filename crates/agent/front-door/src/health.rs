@@ -61,7 +61,11 @@ impl Examiner {
         }
         let identity = self.identity.borrow().clone();
         let lacks_identity = identity.as_ref().is_some_and(|own| own.refusal().is_some());
-        let list = if lacks_identity { &mut found.failures } else { &mut found.delays };
+        let list = if lacks_identity {
+            &mut found.failures
+        } else {
+            &mut found.delays
+        };
         list.extend(identity.and_then(|identity| identity.problem()));
         if problem.is_none_or(|error| error.denial().is_none()) {
             found.failures.extend(self.unread_services(lacks_identity));
@@ -77,7 +81,14 @@ impl Examiner {
             let has_obstacles = !found.failures.is_empty() || !found.delays.is_empty();
             let is_lasting = had_obstacles && has_obstacles;
             had_obstacles = has_obstacles;
-            report(&self.edge, if is_lasting { found } else { Obstacles::default() })
+            report(
+                &self.edge,
+                if is_lasting {
+                    found
+                } else {
+                    Obstacles::default()
+                },
+            )
         })
     }
 
@@ -87,7 +98,9 @@ impl Examiner {
         let (table, mut hidden, mut unknown) =
             (self.edge.table(), BTreeSet::new(), BTreeSet::new());
         for key in &table.summary().operator_backends {
-            let Some(selection) = self.edge.selection(key) else { continue };
+            let Some(selection) = self.edge.selection(key) else {
+                continue;
+            };
             if selection.is_hidden {
                 hidden.insert(key.service.as_str());
             } else if !(selection.is_known || key.is_mesh && lacks_identity) {
@@ -99,7 +112,9 @@ impl Examiner {
             (!names.is_empty()).then(|| cut(&format!("{start} {names}")))
         };
         let hidden = text("the balancer's token is refused, or may not read", hidden);
-        hidden.into_iter().chain(text("the balancer has not read the instances of", unknown))
+        hidden
+            .into_iter()
+            .chain(text("the balancer has not read the instances of", unknown))
     }
 }
 
@@ -112,7 +127,9 @@ fn report(edge: &Edge, Obstacles { failures, delays }: Obstacles) -> Option<Rout
     let mut refused_tags = BTreeMap::new();
     for warning in refusals(&table) {
         if refused_tags.len() < TROUBLES_MAX {
-            refused_tags.entry(cut(&warning.service)).or_insert_with(|| describe(warning));
+            refused_tags
+                .entry(cut(&warning.service))
+                .or_insert_with(|| describe(warning));
         }
     }
     if failures.is_empty() && delays.is_empty() && refused_tags.is_empty() {
@@ -121,7 +138,9 @@ fn report(edge: &Edge, Obstacles { failures, delays }: Obstacles) -> Option<Rout
     let listener = table.settings().listeners.first();
     let cut_all = |texts: Vec<String>| texts.iter().map(|text| cut(text)).collect();
     Some(RoutingReport {
-        balancer: listener.map(|listener| listener.address.to_string()).unwrap_or_default(),
+        balancer: listener
+            .map(|listener| listener.address.to_string())
+            .unwrap_or_default(),
         failures: cut_all(failures),
         delays: cut_all(delays),
         refused_tags,

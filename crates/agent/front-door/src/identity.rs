@@ -36,18 +36,28 @@ impl Identity {
     /// If the name cannot be part of a path.
     pub fn start(service: &str, api: &Arc<dyn AgentApi>) -> Result<Identity, PlanError> {
         let plan = |keys: &[(&str, &str)]| {
-            let keys = keys.iter().map(|(key, value)| ((*key).to_owned(), (*value).into()));
+            let keys = keys
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), (*value).into()));
             WatchPlan::parse(Map::from_iter(keys))
         };
         let leaf = plan(&[("type", "connect_leaf"), ("service", service)])?;
         let roots = plan(&[("type", "connect_roots")])?;
         let (caller, mut followers) = (Caller::new(service), JoinSet::new());
         let states = <[watch::Sender<FetchState>; 2]>::default();
-        let parts = [(leaf, Caller::set_leaf as Setter), (roots, Caller::set_roots)];
+        let parts = [
+            (leaf, Caller::set_leaf as Setter),
+            (roots, Caller::set_roots),
+        ];
         for ((plan, set), state) in parts.into_iter().zip(states.clone()) {
             followers.spawn(boxed(follow(plan, api.clone(), caller.clone(), set, state)));
         }
-        Ok(Identity { service: service.to_owned(), caller, states, _followers: followers })
+        Ok(Identity {
+            service: service.to_owned(),
+            caller,
+            states,
+            _followers: followers,
+        })
     }
 
     /// What a client is told while no call into the mesh can work.
@@ -68,9 +78,14 @@ impl Identity {
             let state = state.borrow();
             let advice = advice(state.denial, &format!("mesh_service {:?}", self.service));
             let error = state.error.as_ref()?;
-            Some(format!("the balancer cannot get its certificates for the mesh{advice} ({error})"))
+            Some(format!(
+                "the balancer cannot get its certificates for the mesh{advice} ({error})"
+            ))
         };
-        self.states.iter().find_map(of_state).or_else(|| self.refusal().map(|_| WAITING.to_owned()))
+        self.states
+            .iter()
+            .find_map(of_state)
+            .or_else(|| self.refusal().map(|_| WAITING.to_owned()))
     }
 }
 
@@ -85,7 +100,9 @@ async fn follow(
 ) {
     let (mut runner, mut is_failing) = (Runner::new(plan).with_pause_max(PAUSE_MAX), false);
     loop {
-        let answer = runner.next_answer(|target| api.fetch_identity(target)).await;
+        let answer = runner
+            .next_answer(|target| api.fetch_identity(target))
+            .await;
         let denial = answer.as_ref().err().and_then(Denial::of);
         let failure: Option<tribune_base::Failure> = match answer {
             Ok(answer) => set(&caller, &answer.body).err().map(Into::into),

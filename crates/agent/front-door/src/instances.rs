@@ -60,8 +60,20 @@ impl InstanceSink for Instances {
 
 /// Gives a balancer each change of the instances, until it does not need them any more.
 pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
-    let Source { service, datacenter, tags, filter, is_mesh } = source;
-    let query = InstanceQuery { service, datacenter, tags, filter, is_mesh: *is_mesh };
+    let Source {
+        service,
+        datacenter,
+        tags,
+        filter,
+        is_mesh,
+    } = source;
+    let query = InstanceQuery {
+        service,
+        datacenter,
+        tags,
+        filter,
+        is_mesh: *is_mesh,
+    };
     let plan = match WatchPlan::of_instances(query) {
         Ok(plan) => plan,
         Err(error) => {
@@ -71,7 +83,13 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
         }
     };
     let (queries, target) = (Queries::new(api, plan.target.clone()), plan.target.clone());
-    let mut follower = Follower { source, queries, sink, target, problem: None };
+    let mut follower = Follower {
+        source,
+        queries,
+        sink,
+        target,
+        problem: None,
+    };
     let (mut runner, mut tokens) = (Runner::new(plan).with_pause_max(PAUSE_MAX), api.tokens());
     loop {
         let answer = tokio::select! {
@@ -112,10 +130,16 @@ impl Follower<'_> {
         let decode_time = began.elapsed();
         if answer.is_filtered && rows.is_empty() {
             self.report(Problem::Filtered, &"");
-            return self.sink.hide().then(|| Instances::pause_after(decode_time));
+            return self
+                .sink
+                .hide()
+                .then(|| Instances::pause_after(decode_time));
         }
         if self.problem.take().is_some() {
-            tracing::info!(watch = self.target, "a load balancer is reading its instances again");
+            tracing::info!(
+                watch = self.target,
+                "a load balancer is reading its instances again"
+            );
         }
         // A node that the token may not read has not left.
         let left = match answer.is_filtered {
@@ -198,21 +222,30 @@ mod tests {
 
     fn start(api: &Arc<FakeAgent>, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<i64>> {
         let ((sink, port), api) = (watch::channel(None), api.clone());
-        let source = Source { service: "web".to_owned(), ..Source::default() };
+        let source = Source {
+            service: "web".to_owned(),
+            ..Source::default()
+        };
         tasks.spawn(async move { follow(&source, &*api, &sink).await });
         port
     }
 
     #[tokio::test(start_paused = true)]
     async fn hundreds_of_services_are_followed_with_fewer_connections_than_an_agent_accepts() {
-        let (index, counts) = (watch::Sender::new(0), Arc::new([0, 0].map(AtomicUsize::new)));
+        let (index, counts) = (
+            watch::Sender::new(0),
+            Arc::new([0, 0].map(AtomicUsize::new)),
+        );
         let (changes, counted) = (index.subscribe(), counts.clone());
         let api = Arc::new(FakeAgent::reading(move |target| {
             let (mut changes, counts) = (changes.clone(), counted.clone());
             async move {
                 let [open, open_max] = &*counts;
                 open_max.fetch_max(open.fetch_add(1, Relaxed) + 1, Relaxed);
-                let after = target.split(['=', '&']).nth(1).map_or(0, |text| text.parse().unwrap());
+                let after = target
+                    .split(['=', '&'])
+                    .nth(1)
+                    .map_or(0, |text| text.parse().unwrap());
                 let index = *changes.wait_for(|index| *index > after).await.unwrap();
                 open.fetch_sub(1, Relaxed);
                 Ok(found(index, &json!([{ "Service": { "Port": index } }])))
@@ -226,9 +259,14 @@ mod tests {
         for expected in [1, 2, 3] {
             index.send_modify(|index| *index += 1);
             let all = ports.iter_mut().map(|port| async move {
-                port.wait_for(|port| *port == Some(expected)).await.map(drop).unwrap();
+                port.wait_for(|port| *port == Some(expected))
+                    .await
+                    .map(drop)
+                    .unwrap();
             });
-            timeout(Duration::from_secs(6), futures_util::future::join_all(all)).await.unwrap();
+            timeout(Duration::from_secs(6), futures_util::future::join_all(all))
+                .await
+                .unwrap();
         }
         assert_eq!(counts.last().unwrap().load(Relaxed), 128 + 8);
     }
@@ -242,18 +280,29 @@ mod tests {
             let api = Arc::new(FakeAgent::reading(move |_| {
                 asked.send_replace(());
                 let (status, body) = *current.borrow();
-                async move { Ok(Fetched { status, body: body.into(), ..found(1, &json!([])) }) }
+                async move {
+                    Ok(Fetched {
+                        status,
+                        body: body.into(),
+                        ..found(1, &json!([]))
+                    })
+                }
             }));
             let mut tasks = JoinSet::new();
             let port = start(&api, &mut tasks);
-            for (answer, is_kept) in
-                [((200, good), true), ((status, body), expected), ((200, good), true)]
-            {
+            for (answer, is_kept) in [
+                ((200, good), true),
+                ((status, body), expected),
+                ((200, good), true),
+            ] {
                 answers.send_replace(answer);
                 requests.mark_unchanged();
                 // The second request shows that the answer to the first has been handled.
                 for _ in 0..2 {
-                    timeout(PAUSE_MAX * 2, requests.changed()).await.unwrap().unwrap();
+                    timeout(PAUSE_MAX * 2, requests.changed())
+                        .await
+                        .unwrap()
+                        .unwrap();
                 }
                 assert_eq!(*port.borrow(), is_kept.then_some(80), "{status} {answer:?}");
             }

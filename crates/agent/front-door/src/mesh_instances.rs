@@ -21,7 +21,10 @@ pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn Insta
         datacenter: source.datacenter.clone(),
         ..Source::default()
     };
-    let backend = Backend { sink, rows: Mutex::default() };
+    let backend = Backend {
+        sink,
+        rows: Mutex::default(),
+    };
     let endpoint_sink = EndpointSink(&backend);
     let service_sink = ServiceSink(&backend);
     tokio::select! {
@@ -55,7 +58,9 @@ impl Backend<'_> {
     fn update(&self, change: impl FnOnce(&mut Rows)) -> bool {
         let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut rows);
-        let Some(mut endpoints) = rows.endpoints.clone() else { return true };
+        let Some(mut endpoints) = rows.endpoints.clone() else {
+            return true;
+        };
         // The list is also empty while it is unknown. And a balancer has no failover, so it would
         // gain nothing by making every sidecar a last resort.
         if !rows.instances.is_empty() {
@@ -118,8 +123,13 @@ mod tests {
         }
 
         fn set_rows(&self, rows: Vec<CheckServiceNode>, _: &BTreeSet<String>) -> bool {
-            let drained = rows.iter().filter_map(Instance::of).filter(|found| found.is_drained);
-            self.0.send(drained.map(|instance| instance.id).collect()).is_ok()
+            let drained = rows
+                .iter()
+                .filter_map(Instance::of)
+                .filter(|found| found.is_drained);
+            self.0
+                .send(drained.map(|instance| instance.id).collect())
+                .is_ok()
         }
 
         fn hide(&self) -> bool {
@@ -143,10 +153,16 @@ mod tests {
             }
             Ok(found(1, &json!([row])))
         });
-        let source = Source { service: "db".to_owned(), is_mesh: true, ..Source::default() };
+        let source = Source {
+            service: "db".to_owned(),
+            is_mesh: true,
+            ..Source::default()
+        };
         let (sender, drained) = watch::channel(Vec::new());
         let sink = Drained(sender);
-        timeout(Duration::from_secs(5), follow(&source, &api, &sink)).await.unwrap_err();
+        timeout(Duration::from_secs(5), follow(&source, &api, &sink))
+            .await
+            .unwrap_err();
         assert_eq!(*drained.borrow(), ["/sidecar"]);
     }
 }

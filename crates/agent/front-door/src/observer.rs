@@ -30,28 +30,45 @@ pub struct Observer {
 impl Observer {
     /// Its services with their instances, under the address of its first listener.
     pub fn status(&self) -> Vec<BalancedService> {
-        self.listeners.first().map(|(_, address)| self.edge.status(*address)).unwrap_or_default()
+        self.listeners
+            .first()
+            .map(|(_, address)| self.edge.status(*address))
+            .unwrap_or_default()
     }
 
     /// One row for each listener, without a service.
     pub fn listeners(&self) -> impl Iterator<Item = BalancedService> {
-        let row = |listen| BalancedService { listen, ..BalancedService::default() };
-        self.listeners.iter().map(move |(_, address)| row(address.to_string()))
+        let row = |listen| BalancedService {
+            listen,
+            ..BalancedService::default()
+        };
+        self.listeners
+            .iter()
+            .map(move |(_, address)| row(address.to_string()))
     }
 
     /// With the address of its first listener.
     pub fn health(&self) -> Option<(SocketAddr, Health)> {
-        self.listeners.first().map(|(_, address)| (*address, self.examiner.health()))
+        self.listeners
+            .first()
+            .map(|(_, address)| (*address, self.examiner.health()))
     }
 
     pub fn routes(&self, query: &RoutesQuery) -> RoutesReport {
         let left_out = self.edge.left_out_instances();
-        let Listing { mut routes, mut warnings } = explain::listing(&self.edge.table(), &left_out);
+        let Listing {
+            mut routes,
+            mut warnings,
+        } = explain::listing(&self.edge.table(), &left_out);
         let mut certificates = self.certificates();
         let search = query.search.to_lowercase();
         let has = |text: &String| text.to_lowercase().contains(&search);
         if !search.is_empty() {
-            routes.retain(|row| [&row.condition, &row.action, &row.origin].into_iter().any(has));
+            routes.retain(|row| {
+                [&row.condition, &row.action, &row.origin]
+                    .into_iter()
+                    .any(has)
+            });
             warnings.retain(|row| has(&row.text));
             certificates.retain(|row| row.names.iter().any(has));
         }
@@ -64,8 +81,10 @@ impl Observer {
             name: name.clone(),
             address: address.to_string(),
         };
-        let (listeners, problems) =
-            (self.listeners.iter().map(listener).collect(), self.problems());
+        let (listeners, problems) = (
+            self.listeners.iter().map(listener).collect(),
+            self.problems(),
+        );
         RoutesReport {
             listeners,
             problems,
@@ -92,8 +111,13 @@ impl Observer {
     pub fn explain(&self, question: &Question) -> Result<UrlReport, QuestionError> {
         let table = self.edge.table();
         let mut question = question.clone();
-        if !question.client.is_some_and(|client| self.edge.trusts(client)) {
-            question.headers.retain(|(name, _)| name != "x-forwarded-proto");
+        if !question
+            .client
+            .is_some_and(|client| self.edge.trusts(client))
+        {
+            question
+                .headers
+                .retain(|(name, _)| name != "x-forwarded-proto");
         }
         for (name, value) in &mut question.headers {
             if name == "x-forwarded-for" {
@@ -101,9 +125,18 @@ impl Observer {
             }
         }
         let explanation = explain::explain(&table, &self.edge.left_out_instances(), &question)?;
-        let listener = self.listeners.iter().find(|(name, _)| *name == explanation.listener);
-        let listen = listener.map(|(_, address)| address.to_string()).unwrap_or_default();
-        let mut report = UrlReport { listen, problems: self.problems(), ..UrlReport::default() };
+        let listener = self
+            .listeners
+            .iter()
+            .find(|(name, _)| *name == explanation.listener);
+        let listen = listener
+            .map(|(_, address)| address.to_string())
+            .unwrap_or_default();
+        let mut report = UrlReport {
+            listen,
+            problems: self.problems(),
+            ..UrlReport::default()
+        };
         let route = explanation.route.as_ref();
         let taken = route.and_then(|row| route_of(&table, row));
         if let Some(route) = taken.filter(|_| explanation.outcome == Outcome::Forward) {
@@ -120,27 +153,39 @@ impl Observer {
         {
             report.obstacle = "503, because the catalog has not been read yet".to_owned();
         }
-        let has_tls =
-            table.settings().listener(&explanation.listener).is_some_and(|own| own.has_tls);
+        let has_tls = table
+            .settings()
+            .listener(&explanation.listener)
+            .is_some_and(|own| own.has_tls);
         let passthrough = Transport::TlsPassthrough.to_string();
         if has_tls && route.is_none_or(|route| route.protocol != passthrough) {
             let name = host::name(question.split_url().host).to_ascii_lowercase();
-            let covering = self.certificates().into_iter().filter(|row| covers(row, &name));
+            let covering = self
+                .certificates()
+                .into_iter()
+                .filter(|row| covers(row, &name));
             report.certificate = covering.max_by_key(|row| row.expires);
             if report.certificate.is_none() {
-                report.problems.push(format!("the balancer has no certificate for {name}"));
+                report
+                    .problems
+                    .push(format!("the balancer has no certificate for {name}"));
             }
             if !is_valid(report.certificate.as_ref(), GoTime::from_unix_ms(wall_ms())) {
                 report.obstacle = format!("clients get no valid certificate for {name}");
             }
         }
-        Ok(UrlReport { explanation, ..report })
+        Ok(UrlReport {
+            explanation,
+            ..report
+        })
     }
 
     fn missing_auth_server(&self, route: &Route) -> Option<String> {
         let mut servers = route.steps.iter().filter_map(Step::backend);
         let missing = servers.find(|key| !self.edge.instances(key).iter().any(may_get_requests))?;
-        Some(format!("503, because the authentication service {missing} has no instance"))
+        Some(format!(
+            "503, because the authentication service {missing} has no instance"
+        ))
     }
 
     fn add_backends(&self, report: &mut UrlReport, route: &Route, host: &str) {
@@ -150,10 +195,15 @@ impl Observer {
             ..BalancedService::default()
         };
         let keys = route.action.backends();
-        report.backends =
-            keys.map(|key| backend(key.service.clone(), self.edge.instances(key))).collect();
+        report.backends = keys
+            .map(|key| backend(key.service.clone(), self.edge.instances(key)))
+            .collect();
         for key in route.action.backends() {
-            if self.edge.selection(key).is_some_and(|selection| selection.is_away()) {
+            if self
+                .edge
+                .selection(key)
+                .is_some_and(|selection| selection.is_away())
+            {
                 report.problems.push(format!(
                     "the instances of {} are on nodes whose agents have left, so they get requests \
                      only for a short time, and only while no other instance can take them",
@@ -166,7 +216,9 @@ impl Observer {
         {
             let instances = self.edge.named_instances(&service);
             report.is_pending = instances.is_none();
-            report.backends.push(backend(service, instances.unwrap_or_default()));
+            report
+                .backends
+                .push(backend(service, instances.unwrap_or_default()));
         }
     }
 
@@ -176,12 +228,19 @@ impl Observer {
     }
 
     fn certificates(&self) -> Vec<CertificateRow> {
-        let files = self.edge.certificates().files().into_iter().map(|file| CertificateRow {
-            names: file.names,
-            file: file.path.display().to_string(),
-            expires: file.info.map(|info| GoTime::from_unix_secs(info.not_after_s)),
-            problem: file.error.unwrap_or_default(),
-        });
+        let files = self
+            .edge
+            .certificates()
+            .files()
+            .into_iter()
+            .map(|file| CertificateRow {
+                names: file.names,
+                file: file.path.display().to_string(),
+                expires: file
+                    .info
+                    .map(|info| GoTime::from_unix_secs(info.not_after_s)),
+                problem: file.error.unwrap_or_default(),
+            });
         let ordered = self.acme.status().into_iter().map(|status| CertificateRow {
             names: vec![status.name],
             file: String::new(),
@@ -205,14 +264,19 @@ fn may_get_requests(instance: &BalancedInstance) -> bool {
 }
 
 fn is_valid(certificate: Option<&CertificateRow>, now: GoTime) -> bool {
-    certificate.and_then(|row| row.expires).is_some_and(|expires| now <= expires)
+    certificate
+        .and_then(|row| row.expires)
+        .is_some_and(|expires| now <= expires)
 }
 
 /// A wildcard stands for one label.
 fn covers(certificate: &CertificateRow, host: &str) -> bool {
     let parent = host.split_once('.').map(|(_, parent)| parent);
     let is_wildcard = |name: &str| parent.is_some() && name.strip_prefix("*.") == parent;
-    certificate.names.iter().any(|name| name == host || is_wildcard(name))
+    certificate
+        .names
+        .iter()
+        .any(|name| name == host || is_wildcard(name))
 }
 
 #[cfg(test)]
@@ -235,12 +299,26 @@ mod tests {
         let balancer = LoadBalancer::parse(&split.rest).unwrap();
         let config = Config::load(split.front_door.unwrap(), balancer, Instance::default());
         let (edge, identity) = (Edge::new(config.unwrap()), watch::channel(None).1);
-        let examiner = Examiner { edge: edge.clone(), progress: Arc::default(), identity };
-        Observer { edge, listeners: Vec::new(), examiner, acme: SharedAcme::default() }
+        let examiner = Examiner {
+            edge: edge.clone(),
+            progress: Arc::default(),
+            identity,
+        };
+        Observer {
+            edge,
+            listeners: Vec::new(),
+            examiner,
+            acme: SharedAcme::default(),
+        }
     }
 
     fn ask(observer: &Observer, url: &str) -> UrlReport {
-        observer.explain(&Question { url: url.to_owned(), ..Question::default() }).unwrap()
+        observer
+            .explain(&Question {
+                url: url.to_owned(),
+                ..Question::default()
+            })
+            .unwrap()
     }
 
     fn row(service: &str, tag: &str) -> CheckServiceNode {
@@ -262,7 +340,10 @@ mod tests {
         let observer =
             observer(&json!({ "listen": ":80", "routes_from_tags": true, "routes": routes }));
         let obstacles = || ["http://a/", "http://own/"].map(|url| ask(&observer, url).obstacle);
-        assert_eq!(obstacles(), ["503, because the catalog has not been read yet", ""]);
+        assert_eq!(
+            obstacles(),
+            ["503, because the catalog has not been read yet", ""]
+        );
         observer.examiner.progress.is_complete.send_replace(true);
         assert_eq!(obstacles(), ["", ""]);
     }
@@ -303,7 +384,10 @@ mod tests {
         assert!(ask(&observer, "http://a/").problems.is_empty());
         let left = BTreeSet::from(["node".to_owned()]);
         observer.edge.set_service("green", Vec::new(), &left);
-        assert!(ask(&observer, "http://a/").problems.is_empty(), "blue has all requests");
+        assert!(
+            ask(&observer, "http://a/").problems.is_empty(),
+            "blue has all requests"
+        );
         observer.edge.set_service("blue", Vec::new(), &left);
         let [problem] = <[String; 1]>::try_from(ask(&observer, "http://a/").problems).unwrap();
         assert!(problem.starts_with("the instances of blue are on nodes whose agents have left"));
@@ -323,12 +407,23 @@ mod tests {
         let names = r#""b" on "node", "c" on "node", "d" on "node" and 1 more"#;
         let warnings = observer.routes(&RoutesQuery::default()).warnings;
         assert_eq!(warnings[0].instances, names);
-        assert!(warnings[0].text.ends_with(&format!("are left out: {names}")), "{warnings:?}");
+        assert!(
+            warnings[0]
+                .text
+                .ends_with(&format!("are left out: {names}")),
+            "{warnings:?}"
+        );
         assert_eq!(ask(&observer, "http://a/").explanation.warnings, warnings);
 
         let status = observer.edge.status(([127, 0, 0, 1], 80).into());
-        let out =
-            |id: &str| &status[0].instances.iter().find(|instance| instance.id == id).unwrap().out;
+        let out = |id: &str| {
+            &status[0]
+                .instances
+                .iter()
+                .find(|instance| instance.id == id)
+                .unwrap()
+                .out
+        };
         assert_eq!(out("web"), "");
         assert!(
             out("e").starts_with(r#"its tags cannot be used: the option "alow""#),
@@ -342,7 +437,12 @@ mod tests {
             expires: expires_s.map(GoTime::from_unix_secs),
             ..CertificateRow::default()
         };
-        let rows = [None, Some(row(None)), Some(row(Some(9))), Some(row(Some(11)))];
+        let rows = [
+            None,
+            Some(row(None)),
+            Some(row(Some(9))),
+            Some(row(Some(11))),
+        ];
         let found = rows.map(|row| is_valid(row.as_ref(), GoTime::from_unix_secs(10)));
         assert_eq!(found, [false, false, false, true]);
     }
@@ -350,10 +450,16 @@ mod tests {
     #[test]
     fn a_certificate_covers_its_names_and_one_label_below_a_wildcard() {
         let names = vec!["a.org".to_owned(), "*.b.org".to_owned()];
-        let certificate = CertificateRow { names, ..CertificateRow::default() };
-        for (host, expected) in
-            [("a.org", true), ("x.b.org", true), ("b.org", false), ("x.y.b.org", false)]
-        {
+        let certificate = CertificateRow {
+            names,
+            ..CertificateRow::default()
+        };
+        for (host, expected) in [
+            ("a.org", true),
+            ("x.b.org", true),
+            ("b.org", false),
+            ("x.y.b.org", false),
+        ] {
             assert_eq!(covers(&certificate, host), expected, "{host}");
         }
     }

@@ -74,12 +74,18 @@ impl QueryLimit {
 
 impl<'a> Queries<'a> {
     pub fn new(api: &'a dyn AgentApi, target: String) -> Queries<'a> {
-        Queries { api, target, blocking: OnceLock::new() }
+        Queries {
+            api,
+            target,
+            blocking: OnceLock::new(),
+        }
     }
 
     /// Reads the instances. If `target` would wait for a change and may not, this polls instead.
     pub async fn instances(&self, target: String) -> Result<Fetched, Error> {
-        let Some(limit) = self.limit() else { return self.api.fetch(target).await };
+        let Some(limit) = self.limit() else {
+            return self.api.fetch(target).await;
+        };
         if target != self.target {
             limit.wait_for_turn().await;
         }
@@ -97,8 +103,13 @@ impl<'a> Queries<'a> {
 
     /// None if this service may hold a connection of its own.
     fn limit(&self) -> Option<&'a QueryLimit> {
-        let limit = self.api.query_limit().filter(|_| self.blocking.get().is_none())?;
-        let Ok(permit) = limit.blocking.try_acquire() else { return Some(limit) };
+        let limit = self
+            .api
+            .query_limit()
+            .filter(|_| self.blocking.get().is_none())?;
+        let Ok(permit) = limit.blocking.try_acquire() else {
+            return Some(limit);
+        };
         self.blocking.get_or_init(|| permit);
         None
     }

@@ -66,16 +66,37 @@ pub(crate) async fn follow(
     progress: Arc<Progress>,
 ) {
     let (mirror, away_until) = Default::default();
-    let mut follower = Follower { edge, progress, mirror, away_until, is_hidden: false };
+    let mut follower = Follower {
+        edge,
+        progress,
+        mirror,
+        away_until,
+        is_hidden: false,
+    };
     loop {
-        let Interest { settings, datacenter } = interests.borrow_and_update().clone();
+        let Interest {
+            settings,
+            datacenter,
+        } = interests.borrow_and_update().clone();
         let ((news, mut received), mut reader) = (mpsc::channel(NEWS_MAX), JoinSet::new());
         if settings.routes_from_tags {
             let (api, problem) = (api.clone(), follower.progress.problem.clone());
-            reader.spawn(boxed(Reader { api, settings, datacenter, news, problem }.run()));
+            reader.spawn(boxed(
+                Reader {
+                    api,
+                    settings,
+                    datacenter,
+                    news,
+                    problem,
+                }
+                .run(),
+            ));
         } else {
             follower.progress.problem.send_replace(None);
-            let nothing = Update { reset: Some(ResetCause::Rights), ..Update::default() };
+            let nothing = Update {
+                reset: Some(ResetCause::Rights),
+                ..Update::default()
+            };
             follower.take(vec![News::Update(nothing)]).await;
         }
         loop {
@@ -108,8 +129,15 @@ impl Follower {
             }
         }
         let now = Instant::now();
-        let due = self.away_until.iter().filter(|(_, until)| **until <= now).map(|(name, _)| name);
-        let shown_again = self.mirror.names().take_while(|_| self.is_hidden && has_snapshot);
+        let due = self
+            .away_until
+            .iter()
+            .filter(|(_, until)| **until <= now)
+            .map(|(name, _)| name);
+        let shown_again = self
+            .mirror
+            .names()
+            .take_while(|_| self.is_hidden && has_snapshot);
         for name in due.chain(shown_again) {
             changed.entry(name.clone()).or_default();
         }
@@ -128,8 +156,9 @@ impl Follower {
     /// A route that moves to another service must never be missing, so services that are gone
     /// come last.
     async fn publish(&mut self, changed: Changed) {
-        let (present, gone): (Vec<_>, Vec<_>) =
-            changed.into_iter().partition(|(name, _)| self.mirror.has(name));
+        let (present, gone): (Vec<_>, Vec<_>) = changed
+            .into_iter()
+            .partition(|(name, _)| self.mirror.has(name));
         let mut turn_began = Instant::now();
         for (name, left) in present.into_iter().chain(gone) {
             match self.edge.set_service(&name, self.mirror.rows(&name), &left) {

@@ -28,8 +28,12 @@ const REASON_CHARS_MAX: usize = 512;
 /// How often a stream, or a query that waits for the agent's own data, checks its permissions.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// These say only "Permission denied". Source: recording acl/denied.
-const BRIEF: [&str; 4] =
-    [EVENT_PATTERN, "/v1/health/connect/", "/v1/health/ingress/", "/v1/connect/intentions/exact"];
+const BRIEF: [&str; 4] = [
+    EVENT_PATTERN,
+    "/v1/health/connect/",
+    "/v1/health/ingress/",
+    "/v1/connect/intentions/exact",
+];
 
 /// The token of a request.
 ///
@@ -37,13 +41,25 @@ const BRIEF: [&str; 4] =
 pub fn caller(params: &Params, headers: &HeaderMap) -> Caller {
     const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
     let header = |name| headers.get(name).map_or(&[][..], HeaderValue::as_bytes);
-    let mut words =
-        header(AUTHORIZATION).split(|byte| *byte == b' ').filter(|word| !word.is_empty());
-    let bearer =
-        words.next().filter(|scheme| scheme.eq_ignore_ascii_case(b"bearer")).and(words.next());
-    let places = [params.get("token").as_bytes(), header(TOKEN), bearer.unwrap_or_default()];
-    let secret = places.into_iter().find(|secret| !secret.is_empty()).unwrap_or_default();
-    Caller::from(&*String::from_utf8_lossy(secret.get(..SECRET_BYTES_MAX).unwrap_or(secret)))
+    let mut words = header(AUTHORIZATION)
+        .split(|byte| *byte == b' ')
+        .filter(|word| !word.is_empty());
+    let bearer = words
+        .next()
+        .filter(|scheme| scheme.eq_ignore_ascii_case(b"bearer"))
+        .and(words.next());
+    let places = [
+        params.get("token").as_bytes(),
+        header(TOKEN),
+        bearer.unwrap_or_default(),
+    ];
+    let secret = places
+        .into_iter()
+        .find(|secret| !secret.is_empty())
+        .unwrap_or_default();
+    Caller::from(&*String::from_utf8_lossy(
+        secret.get(..SECRET_BYTES_MAX).unwrap_or(secret),
+    ))
 }
 
 /// The permissions of a caller on the agent's own data.
@@ -55,9 +71,16 @@ pub fn rights(
     caller: &Caller,
 ) -> impl Future<Output = Result<Rights, HttpError>> + Send {
     async move {
-        match api.security.access.recovery_rights(caller, &api.config.node.name) {
+        match api
+            .security
+            .access
+            .recovery_rights(caller, &api.config.node.name)
+        {
             Some(rights) => Ok(rights),
-            None => Ok(api.cluster.rights(caller.clone(), Consistency::Stale).await?),
+            None => Ok(api
+                .cluster
+                .rights(caller.clone(), Consistency::Stale)
+                .await?),
         }
     }
 }
@@ -89,11 +112,17 @@ pub fn refuse_blocked(api: &Api, path: &str) -> Result<(), HttpError> {
     let overlaps = |ban: &&String| {
         path.starts_with(ban.as_str()) || path.ends_with('/') && ban.starts_with(path)
     };
-    api.config.http.block_endpoints.iter().find(overlaps).map_or(Ok(()), |ban| {
-        let text =
-            format!("http_config.block_endpoints contains {ban:?}, and this route does the same");
-        Err(HttpError::new(StatusCode::FORBIDDEN, text))
-    })
+    api.config
+        .http
+        .block_endpoints
+        .iter()
+        .find(overlaps)
+        .map_or(Ok(()), |ban| {
+            let text = format!(
+                "http_config.block_endpoints contains {ban:?}, and this route does the same"
+            );
+            Err(HttpError::new(StatusCode::FORBIDDEN, text))
+        })
 }
 
 /// Runs a handler while access control is on.
@@ -122,17 +151,27 @@ pub async fn run(
         Ok(()) => route.run(api, action, call).await,
         Err(error) => Err(error),
     };
-    let Err(mut error) = answer else { return answer };
-    let Some(denial) = error.denial.take() else { return Err(error) };
+    let Err(mut error) = answer else {
+        return answer;
+    };
+    let Some(denial) = error.denial.take() else {
+        return Err(error);
+    };
     notes.denied();
-    error.has_meta =
-        is_read && !["/v1/kv/", "/v1/agent/"].iter().any(|path| route.pattern.starts_with(path));
+    error.has_meta = is_read
+        && !["/v1/kv/", "/v1/agent/"]
+            .iter()
+            .any(|path| route.pattern.starts_with(path));
     tracing::debug!(route = route.pattern, %denial, "access control refused a request");
     let Denial::Missing(missing) = denial else {
         // Source: recording random/acl4.
         let is_event = route.pattern == EVENT_PATTERN;
         return Err(HttpError {
-            status: if is_event { StatusCode::INTERNAL_SERVER_ERROR } else { error.status },
+            status: if is_event {
+                StatusCode::INTERNAL_SERVER_ERROR
+            } else {
+                error.status
+            },
             ..error
         });
     };
@@ -155,11 +194,16 @@ pub async fn with_txn_reason(
     reply: Reply,
 ) -> Reply {
     let has_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
-    let is_denied = outcome.errors.iter().any(|(_, text)| text.starts_with("Permission denied"));
+    let is_denied = outcome
+        .errors
+        .iter()
+        .any(|(_, text)| text.starts_with("Permission denied"));
     if !has_token || !is_denied {
         return reply;
     }
-    let Ok(rights) = rights(api, caller).await else { return reply };
+    let Ok(rights) = rights(api, caller).await else {
+        return reply;
+    };
     let mut denials = op_denials(&CatalogTables::default(), &rights, ops).into_iter();
     match denials.find(|(number, why)| outcome.errors.contains(&(*number, why.to_string()))) {
         Some((_, Denial::Missing(missing))) => with_reason(reply, &missing),
@@ -194,7 +238,10 @@ async fn check(api: &Api, permission: Permission, call: &Call) -> Result<(), Htt
     };
     // The right may be newer than what this agent knows.
     if api.cluster.contact().known_leader
-        && let Ok(newest) = api.cluster.rights(call.caller.clone(), Consistency::Default).await
+        && let Ok(newest) = api
+            .cluster
+            .rights(call.caller.clone(), Consistency::Default)
+            .await
     {
         return Ok(decide(api, permission, call, &newest)?);
     }
@@ -237,6 +284,14 @@ fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
             resource.need(access, &call.rest)
         }
     };
-    let need: Need<'_> = if need.name.is_empty() { need.and_below() } else { need };
-    api.security.access.resolver.usage.count(ANONYMOUS_ID, Some(call.transfer.client), need);
+    let need: Need<'_> = if need.name.is_empty() {
+        need.and_below()
+    } else {
+        need
+    };
+    api.security
+        .access
+        .resolver
+        .usage
+        .count(ANONYMOUS_ID, Some(call.transfer.client), need);
 }

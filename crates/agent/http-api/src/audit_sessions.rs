@@ -52,24 +52,40 @@ impl EndingSessions {
         caller: &Caller,
         cause: Option<EndCause>,
     ) -> EndingSessions {
-        let Some(cause) = cause else { return EndingSessions(None) };
+        let Some(cause) = cause else {
+            return EndingSessions(None);
+        };
         // A client agent can read only the keys that the caller can.
         let has_state = api.config.role.server && !api.membership.is_remote;
         let read = stale_read(if has_state { &Caller::Server } else { caller });
-        let sessions = api.cluster.read(query::sessions(SessionQuery::None), read.clone());
+        let sessions = api
+            .cluster
+            .read(query::sessions(SessionQuery::None), read.clone());
         let Ok(Ok(sessions)) = Box::pin(timeout(READ_TIME_MAX, sessions)).await else {
             return EndingSessions(None);
         };
         let (notes, since) = (notes.clone(), index_of(&sessions));
-        EndingSessions(Some(Box::new(Ending { notes, read, since, cause })))
+        EndingSessions(Some(Box::new(Ending {
+            notes,
+            read,
+            since,
+            cause,
+        })))
     }
 
     /// To be called after the write.
     pub fn name_keys(self, api: &Api) -> impl Future<Output = ()> + Send {
         async move {
             let Some(ending) = self.0 else { return };
-            let Ending { notes, read, since, cause } = *ending;
-            let deletions = api.cluster.read(query::session_deletions(since, cause), read);
+            let Ending {
+                notes,
+                read,
+                since,
+                cause,
+            } = *ending;
+            let deletions = api
+                .cluster
+                .read(query::session_deletions(since, cause), read);
             if let Ok(Ok(deletions)) = Box::pin(timeout(READ_TIME_MAX, deletions)).await {
                 deletions.iter().for_each(|deletion| name(&notes, deletion));
             }
@@ -83,7 +99,9 @@ pub async fn audit_session_ends(api: Arc<Api>) {
     loop {
         match next_deletions(&api, index).await {
             Ok(deletions) => {
-                deletions.iter().for_each(|deletion| write_line(&api, deletion));
+                deletions
+                    .iter()
+                    .for_each(|deletion| write_line(&api, deletion));
                 index = index_of(&deletions);
             }
             Err(_) => sleep(RETRY_PAUSE).await,
@@ -96,9 +114,19 @@ async fn next_deletions(
     index: Index,
 ) -> Result<Rows<Vec<SessionDeletion>>, ClusterError> {
     let read = stale_read(&Caller::Server);
-    let blocking = Read { wait: Some(Wait { index, max: WAIT_MAX }), ..read.clone() };
-    api.cluster.read(query::sessions(SessionQuery::None), blocking).await?;
-    api.cluster.read(query::session_deletions(index, EndCause::Any), read).await
+    let blocking = Read {
+        wait: Some(Wait {
+            index,
+            max: WAIT_MAX,
+        }),
+        ..read.clone()
+    };
+    api.cluster
+        .read(query::sessions(SessionQuery::None), blocking)
+        .await?;
+    api.cluster
+        .read(query::session_deletions(index, EndCause::Any), read)
+        .await
 }
 
 fn write_line(api: &Api, deletion: &SessionDeletion) {
@@ -121,12 +149,18 @@ fn write_line(api: &Api, deletion: &SessionDeletion) {
 
 fn name(notes: &AuditNotes, deletion: &SessionDeletion) {
     notes.name("end session", &deletion.session.to_string());
-    deletion.keys.iter().for_each(|key| notes.name("delete key", &key.to_string()));
+    deletion
+        .keys
+        .iter()
+        .for_each(|key| notes.name("delete key", &key.to_string()));
 }
 
 /// Any server shows an agent its own writes.
 fn stale_read(caller: &Caller) -> Read {
-    Read { source: Source::Agent, ..Read::stale(caller) }
+    Read {
+        source: Source::Agent,
+        ..Read::stale(caller)
+    }
 }
 
 fn index_of<T>(rows: &Rows<T>) -> Index {

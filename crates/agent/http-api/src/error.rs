@@ -71,7 +71,10 @@ impl HttpError {
 
     /// A feature that does not exist yet.
     pub fn not_yet(feature: &str) -> Self {
-        HttpError::new(StatusCode::NOT_IMPLEMENTED, format!("{feature}: not implemented yet"))
+        HttpError::new(
+            StatusCode::NOT_IMPLEMENTED,
+            format!("{feature}: not implemented yet"),
+        )
     }
 
     pub fn status(&self) -> StatusCode {
@@ -83,18 +86,27 @@ impl HttpError {
     }
 
     pub fn hang_up(reason: &'static str) -> Self {
-        HttpError { hangs_up: true, ..HttpError::bad(reason) }
+        HttpError {
+            hangs_up: true,
+            ..HttpError::bad(reason)
+        }
     }
 
     #[must_use]
     pub fn because(self, cause: ErrorCause) -> Self {
-        HttpError { cause: Some(cause), ..self }
+        HttpError {
+            cause: Some(cause),
+            ..self
+        }
     }
 
     /// The same error to a read, with the headers of a read.
     #[must_use]
     pub fn with_meta(self) -> Self {
-        HttpError { has_meta: true, ..self }
+        HttpError {
+            has_meta: true,
+            ..self
+        }
     }
 }
 
@@ -124,7 +136,10 @@ impl From<BodyError> for HttpError {
 
 impl From<PolicyError> for HttpError {
     fn from(error: PolicyError) -> Self {
-        HttpError { hint: error.hint().map(Into::into), ..HttpError::internal(error.to_string()) }
+        HttpError {
+            hint: error.hint().map(Into::into),
+            ..HttpError::internal(error.to_string())
+        }
     }
 }
 
@@ -155,8 +170,10 @@ impl From<FilterError> for HttpError {
 
 impl From<ClusterError> for HttpError {
     fn from(error: ClusterError) -> Self {
-        let no_leader =
-            HttpError { lacks_leader: true, ..HttpError::internal(messages::NO_LEADER) };
+        let no_leader = HttpError {
+            lacks_leader: true,
+            ..HttpError::internal(messages::NO_LEADER)
+        };
         let status = match error {
             ClusterError::NoLeader => return no_leader.because(ErrorCause::NoLeader),
             ClusterError::LeadershipLost => return no_leader.because(ErrorCause::LeadershipLost),
@@ -213,7 +230,10 @@ impl From<Denial> for HttpError {
             Denial::Disabled => StatusCode::UNAUTHORIZED,
         };
         let error = HttpError::new(status, why.to_string());
-        HttpError { denial: Some(why), ..error }
+        HttpError {
+            denial: Some(why),
+            ..error
+        }
     }
 }
 
@@ -225,11 +245,21 @@ impl From<HttpError> for Reply {
         if let Some(hint) = error.hint {
             reply = reply.with_text(HeaderName::from_static(REASON_HEADER), &hint);
         }
-        if [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&error.status)
+        if [
+            StatusCode::TOO_MANY_REQUESTS,
+            StatusCode::SERVICE_UNAVAILABLE,
+        ]
+        .contains(&error.status)
         {
-            reply.headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+            reply
+                .headers
+                .insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
-        if error.has_meta { Meta::unread().put(reply) } else { reply }
+        if error.has_meta {
+            Meta::unread().put(reply)
+        } else {
+            reply
+        }
     }
 }
 
@@ -238,13 +268,18 @@ impl From<HttpError> for Reply {
 pub fn make_safe(reply: &mut Reply, token: &str) {
     /// A shorter token may be a word of the text itself.
     const TOKEN_BYTES_MIN: usize = 12;
-    let Some(text) = str::from_utf8(&reply.body).ok().filter(|text| !text.is_empty()) else {
+    let Some(text) = str::from_utf8(&reply.body)
+        .ok()
+        .filter(|text| !text.is_empty())
+    else {
         return;
     };
     if token.len() >= TOKEN_BYTES_MIN && text.contains(token) {
         reply.body = text.replace(token, "hidden").into();
     }
-    reply.headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    reply
+        .headers
+        .insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
 /// The error when the budget for long targets is used up.
@@ -259,7 +294,11 @@ pub const ANSWERS_BUSY: &str =
 /// Source: transcripts/status/paths.txt, agent/runs.txt.
 pub fn unknown_path(path: &[u8]) -> Reply {
     let within_v1 = path.windows(4).any(|window| window == b"/v1/");
-    let text = if within_v1 { messages::NO_SUCH_ENDPOINT } else { messages::NOT_V1 };
+    let text = if within_v1 {
+        messages::NO_SUCH_ENDPOINT
+    } else {
+        messages::NOT_V1
+    };
     // An HTTP check shows this body unchanged, with its line feed.
     Reply::text(StatusCode::NOT_FOUND, format!("{text}\n"))
 }
@@ -281,6 +320,9 @@ mod tests {
             assert_eq!(overloaded.headers[RETRY_AFTER], "1");
         }
         let lost = Reply::from(HttpError::from(ClusterError::NoLeader));
-        assert_eq!((lost.status.as_u16(), &*lost.body), (500, b"No cluster leader".as_slice()));
+        assert_eq!(
+            (lost.status.as_u16(), &*lost.body),
+            (500, b"No cluster leader".as_slice())
+        );
     }
 }

@@ -59,7 +59,9 @@ impl FeedRequest {
         topics.order();
         topics.dedup();
         if !(1..=TOPICS_MAX).contains(&topics.len()) {
-            return Err(HttpError::bad(format!("give topic= 1 to {TOPICS_MAX} times: {TOPICS}")));
+            return Err(HttpError::bad(format!(
+                "give topic= 1 to {TOPICS_MAX} times: {TOPICS}"
+            )));
         }
         let mut filters = Filters::default();
         for topic in &topics {
@@ -73,22 +75,31 @@ impl FeedRequest {
                 FeedTopic::CaRoots => (&["/v1/connect/ca/roots"], None),
                 FeedTopic::Nodes => (&["/v1/catalog/nodes"], Some((&mut filters.nodes, &NODE))),
                 _ => (
-                    &["/v1/health/state/", "/v1/health/node/", "/v1/health/checks/"],
+                    &[
+                        "/v1/health/state/",
+                        "/v1/health/node/",
+                        "/v1/health/checks/",
+                    ],
                     Some((&mut filters.checks, &CHECK)),
                 ),
             };
-            same_data.iter().try_for_each(|path| access::refuse_blocked(api, path))?;
+            same_data
+                .iter()
+                .try_for_each(|path| access::refuse_blocked(api, path))?;
             if let Some((slot @ None, model)) = filtered {
                 *slot = filter(call, model).map_err(|error| HttpError::bad(error.text))?;
             }
         }
-        let has_filter =
-            [&filters.instances, &filters.nodes, &filters.checks].iter().any(|it| it.is_some());
+        let has_filter = [&filters.instances, &filters.nodes, &filters.checks]
+            .iter()
+            .any(|it| it.is_some());
         if !has_filter && !call.params.get("filter").is_empty() {
-            return Err(HttpError::bad(match topics.iter().any(FeedTopic::has_keys) {
-                true => "keys cannot be filtered: use a longer prefix",
-                false => "these topics cannot be filtered",
-            }));
+            return Err(HttpError::bad(
+                match topics.iter().any(FeedTopic::has_keys) {
+                    true => "keys cannot be filtered: use a longer prefix",
+                    false => "these topics cannot be filtered",
+                },
+            ));
         }
         let values = match call.params.get("values") {
             "" | "new" => Values::New,
@@ -101,15 +112,24 @@ impl FeedRequest {
             }
         };
         // A browser that connects again sends the header, and the parameter of its first request.
-        let header =
-            call.headers.get("last-event-id").map(|it| String::from_utf8_lossy(it.as_bytes()));
-        let from = header.filter(|it| !it.is_empty()).unwrap_or(call.params.get("from").into());
+        let header = call
+            .headers
+            .get("last-event-id")
+            .map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let from = header
+            .filter(|it| !it.is_empty())
+            .unwrap_or(call.params.get("from").into());
         let start = start(&from).ok_or_else(|| {
             HttpError::bad(format!(
                 "cannot start from {from:?}: use the id of an event, an index or now"
             ))
         })?;
-        Ok(FeedRequest { topics, start, values, filters: has_filter.then(|| Box::new(filters)) })
+        Ok(FeedRequest {
+            topics,
+            start,
+            values,
+            filters: has_filter.then(|| Box::new(filters)),
+        })
     }
 }
 
@@ -143,10 +163,18 @@ fn topic(text: &str) -> Option<FeedTopic> {
 
 /// `INDEX[.PLACE]-ORIGIN[-RIGHTS]`
 pub fn id(position: Position) -> String {
-    let EncodedPosition { index, place, scope } = position.into();
+    let EncodedPosition {
+        index,
+        place,
+        scope,
+    } = position.into();
     let EncodedScope { origin, rights } = scope.unwrap_or_default();
     let place = place.map(|place| format!(".{place}")).unwrap_or_default();
-    let rights = if rights == 0 { String::new() } else { format!("-{rights:x}") };
+    let rights = if rights == 0 {
+        String::new()
+    } else {
+        format!("-{rights:x}")
+    };
     format!("{}{place}-{origin:x}{rights}", index.0)
 }
 
@@ -170,7 +198,14 @@ fn start(text: &str) -> Option<Start> {
         }),
         None => None,
     };
-    Some(Start::After(EncodedPosition { index, place, scope }.into()))
+    Some(Start::After(
+        EncodedPosition {
+            index,
+            place,
+            scope,
+        }
+        .into(),
+    ))
 }
 
 #[cfg(test)]
@@ -183,9 +218,23 @@ mod tests {
     fn topics_are_read_and_their_names_folded() {
         assert_eq!(topic("service:Web"), Some(FeedTopic::Service("web".into())));
         assert_eq!(topic("kv:/a:B/"), Some(FeedTopic::Prefix("a:B/".into())));
-        assert_eq!(topic("checks:node:N:1"), Some(FeedTopic::NodeChecks("n:1".into())));
-        assert_eq!((topic("kv"), topic("checks:")), (topic("kv:"), Some(FeedTopic::Checks)));
-        for text in ["", "service", "service:", "key:/", "nodes:a", "checks:a", "checks:node:"] {
+        assert_eq!(
+            topic("checks:node:N:1"),
+            Some(FeedTopic::NodeChecks("n:1".into()))
+        );
+        assert_eq!(
+            (topic("kv"), topic("checks:")),
+            (topic("kv:"), Some(FeedTopic::Checks))
+        );
+        for text in [
+            "",
+            "service",
+            "service:",
+            "key:/",
+            "nodes:a",
+            "checks:a",
+            "checks:node:",
+        ] {
             assert_eq!(topic(text), None, "{text}");
         }
     }

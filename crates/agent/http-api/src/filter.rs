@@ -38,10 +38,17 @@ pub fn with_matching<T, N: Serialize, R>(
     take: impl FnOnce(&mut dyn Iterator<Item = T>) -> R,
 ) -> Result<R, HttpError> {
     let budget = Budget::default();
-    let matches =
-        |row: &T| filter.as_ref().is_none_or(|filter| filter.matches(&shown(row), &budget));
+    let matches = |row: &T| {
+        filter
+            .as_ref()
+            .is_none_or(|filter| filter.matches(&shown(row), &budget))
+    };
     let found = take(&mut rows.into_iter().filter(matches));
-    if budget.is_exceeded() { Err(FilterError::TooCostly.into()) } else { Ok(found) }
+    if budget.is_exceeded() {
+        Err(FilterError::TooCostly.into())
+    } else {
+        Ok(found)
+    }
 }
 
 /// The filter for the agent's own checks. Consul has other error texts here.
@@ -52,10 +59,12 @@ pub fn with_matching<T, N: Serialize, R>(
 /// Source: transcripts agent/types.
 pub fn filter_of_checks(call: &Call) -> Result<Option<Filter>, HttpError> {
     let text = call.params.find("filter").filter(|text| !text.is_empty());
-    text.map(|text| Filter::new(text, &CHECK)).transpose().map_err(|error| match error {
-        FilterError::Limit { .. } => error.into(),
-        _ => HttpError::internal(error.to_string()),
-    })
+    text.map(|text| Filter::new(text, &CHECK))
+        .transpose()
+        .map_err(|error| match error {
+            FilterError::Limit { .. } => error.into(),
+            _ => HttpError::internal(error.to_string()),
+        })
 }
 
 #[cfg(test)]
@@ -110,7 +119,10 @@ mod tests {
     #[test]
     fn a_filter_with_too_many_steps_is_refused() {
         let output = "x".repeat(4 << 10);
-        let check = tribune_api::health::HealthCheck { output, ..Default::default() };
+        let check = tribune_api::health::HealthCheck {
+            output,
+            ..Default::default()
+        };
         let filter = Filter::new("Output matches `^a{1000}`", &CHECK).ok();
         let found: Result<Vec<_>, _> = matching(filter, vec![check; 5], Clone::clone);
         assert_eq!(found.unwrap_err().status, hyper::StatusCode::BAD_REQUEST);

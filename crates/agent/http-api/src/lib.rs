@@ -4,7 +4,10 @@
 //! Invariant: every request to a /v1 route passes `dispatch`.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
-#![allow(clippy::manual_async_fn, reason = "a declared `Send` is proved only once: ADR 42")]
+#![allow(
+    clippy::manual_async_fn,
+    reason = "a declared `Send` is proved only once: ADR 42"
+)]
 
 pub mod access;
 pub mod api;

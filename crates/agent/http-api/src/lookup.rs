@@ -34,5 +34,9 @@ pub async fn node(api: &Api, caller: &Caller, name: NodeName) -> Result<NodeServ
 
 /// All rows, to count them. Servers of versions without access control know only the whole rows.
 pub fn census(api: &Api) -> TypedQuery<Vec<NodeInfo>, Catalog> {
-    if api.config.security.acl_enabled { query::census() } else { query::node_infos() }
+    if api.config.security.acl_enabled {
+        query::census()
+    } else {
+        query::node_infos()
+    }
 }

@@ -27,14 +27,22 @@ impl Meta {
     pub fn new(index: u64, contact: Contact, consistency: Consistency) -> Meta {
         let stale = consistency == Consistency::Stale;
         let last_contact_ms = if stale { contact.last_contact_ms } else { 0 };
-        Meta { index, known_leader: contact.known_leader, last_contact_ms, ..Meta::default() }
+        Meta {
+            index,
+            known_leader: contact.known_leader,
+            last_contact_ms,
+            ..Meta::default()
+        }
     }
 
     /// The headers that Consul sends with an error before the read.
     ///
     /// Source: transcripts/catalog/basic.txt (a bad filter), transcripts/connect/off.txt.
     pub fn unread() -> Meta {
-        Meta { index: 1, ..Meta::default() }
+        Meta {
+            index: 1,
+            ..Meta::default()
+        }
     }
 
     pub fn put(&self, mut reply: Reply) -> Reply {
@@ -42,12 +50,22 @@ impl Meta {
             true if self.known_leader => (false, 0),
             _ => (self.known_leader, self.last_contact_ms),
         };
-        let backend = if self.is_streamed { "streaming" } else { "blocking-query" };
+        let backend = if self.is_streamed {
+            "streaming"
+        } else {
+            "blocking-query"
+        };
         let headers = &mut reply.headers;
         headers.insert(INDEX, self.index.max(1).into());
         headers.insert(KNOWN_LEADER, flag(known_leader));
-        headers
-            .insert(LAST_CONTACT, if last_contact_ms == 0 { ZERO } else { last_contact_ms.into() });
+        headers.insert(
+            LAST_CONTACT,
+            if last_contact_ms == 0 {
+                ZERO
+            } else {
+                last_contact_ms.into()
+            },
+        );
         headers.insert(BACKEND, HeaderValue::from_static(backend));
         if let Some(mode) = self.mode() {
             headers.insert(EFFECTIVE, HeaderValue::from_static(mode));
@@ -67,7 +85,11 @@ impl Meta {
 
 /// Says that access control left rows out.
 pub fn mark_filtered(reply: Reply, is_filtered: bool) -> Reply {
-    if is_filtered { reply.with(FILTERED, flag(true)) } else { reply }
+    if is_filtered {
+        reply.with(FILTERED, flag(true))
+    } else {
+        reply
+    }
 }
 
 /// A boolean as a header.
@@ -89,13 +111,20 @@ mod tests {
 
     #[test]
     fn the_index_header_is_never_zero() {
-        let reply = Meta { index: 0, ..Meta::unread() }.put(Reply::default());
+        let reply = Meta {
+            index: 0,
+            ..Meta::unread()
+        }
+        .put(Reply::default());
         assert_eq!(reply.headers[INDEX], "1");
     }
 
     #[test]
     fn only_a_stale_answer_has_an_age() {
-        let contact = Contact { known_leader: true, last_contact_ms: 7 };
+        let contact = Contact {
+            known_leader: true,
+            last_contact_ms: 7,
+        };
         for (consistency, age) in [(Consistency::Stale, "7"), (Consistency::Default, "0")] {
             let reply = Meta::new(5, contact, consistency).put(Reply::default());
             assert_eq!(reply.headers[LAST_CONTACT], age);

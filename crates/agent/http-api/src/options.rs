@@ -55,8 +55,20 @@ impl Options {
         let datacenter = datacenter(params, config);
         let (caller, source) = (call.caller.clone(), Source::Http);
         let client = Some(call.transfer.client);
-        let read = Read { datacenter, caller, consistency, is_cached, wait, source, client };
-        Ok(Options { read, stale_max, cached })
+        let read = Read {
+            datacenter,
+            caller,
+            consistency,
+            is_cached,
+            wait,
+            source,
+            client,
+        };
+        Ok(Options {
+            read,
+            stale_max,
+            cached,
+        })
     }
 }
 
@@ -81,18 +93,36 @@ pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
 /// # Errors
 /// As [`write()`], and for a long `reason`.
 pub fn write_of_keys(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
-    let (client, reason) = (call.transfer.client.to_canonical(), call.params.public("reason"));
+    let (client, reason) = (
+        call.transfer.client.to_canonical(),
+        call.params.public("reason"),
+    );
     if reason.len() > REASON_BYTES_MAX {
-        return Err(HttpError::bad(format!("the reason is longer than {REASON_BYTES_MAX} bytes")));
+        return Err(HttpError::bad(format!(
+            "the reason is longer than {REASON_BYTES_MAX} bytes"
+        )));
     }
-    let address = Some(if client.is_loopback() { config.network.advertise } else { client });
-    let note = Some(Box::new(WriteNote { address, reason: reason.to_owned() }));
-    Ok(Write { note, ..write(call, config)? })
+    let address = Some(if client.is_loopback() {
+        config.network.advertise
+    } else {
+        client
+    });
+    let note = Some(Box::new(WriteNote {
+        address,
+        reason: reason.to_owned(),
+    }));
+    Ok(Write {
+        note,
+        ..write(call, config)?
+    })
 }
 
 /// The datacenter of the parameters, if it is another one.
 pub fn datacenter(params: &Params, config: &RuntimeConfig) -> Option<String> {
-    let name = params.find("datacenter").or_else(|| params.find("dc")).unwrap_or_default();
+    let name = params
+        .find("datacenter")
+        .or_else(|| params.find("dc"))
+        .unwrap_or_default();
     other_datacenter(name, config)
 }
 
@@ -124,7 +154,10 @@ pub const PARTITION: HeaderName = HeaderName::from_static("x-consul-partition");
 /// Source: transcripts/kv/errors.txt.
 pub fn refuse_tenancy(call: &Call) -> Result<(), HttpError> {
     let named = |param, header: HeaderName| {
-        let in_header = call.headers.get(header).is_some_and(|value| !value.is_empty());
+        let in_header = call
+            .headers
+            .get(header)
+            .is_some_and(|value| !value.is_empty());
         in_header || !call.params.get(param).is_empty()
     };
     if named("ns", NAMESPACE) {
@@ -169,14 +202,18 @@ pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError
 
 fn stale_max(params: &Params) -> Result<Option<Duration>, HttpError> {
     let text = params.get("max_stale");
-    let parsed = (!text.is_empty()).then(|| text.parse::<GoDuration>()).transpose();
+    let parsed = (!text.is_empty())
+        .then(|| text.parse::<GoDuration>())
+        .transpose();
     let invalid = |_| HttpError::bad(format!("Invalid max_stale value {text:?}"));
     Ok(parsed.map_err(invalid)?.map(GoDuration::to_std))
 }
 
 /// True if the request names the index or the hash of an answer that the client already has.
 pub(crate) fn may_block(params: &Params) -> bool {
-    ["index", "hash"].iter().any(|name| !matches!(params.get(name), "" | "0"))
+    ["index", "hash"]
+        .iter()
+        .any(|name| !matches!(params.get(name), "" | "0"))
 }
 
 fn wait(params: &Params, config: &RuntimeConfig) -> Result<Option<Wait>, HttpError> {
@@ -185,7 +222,10 @@ fn wait(params: &Params, config: &RuntimeConfig) -> Result<Option<Wait>, HttpErr
         "" => 0,
         text => parse_u64(text).ok_or(HttpError::bad(messages::INVALID_INDEX))?,
     };
-    Ok((index > 0).then_some(Wait { index: Index(index), max }))
+    Ok((index > 0).then_some(Wait {
+        index: Index(index),
+        max,
+    }))
 }
 
 /// How long a request may wait: its `wait`, or `default` if that is absent or zero.
@@ -199,7 +239,9 @@ pub fn wait_time(
 ) -> Result<Duration, HttpError> {
     let wait: GoDuration = match params.get("wait") {
         "" => return Ok(default),
-        text => text.parse().map_err(|_| HttpError::bad(messages::INVALID_WAIT))?,
+        text => text
+            .parse()
+            .map_err(|_| HttpError::bad(messages::INVALID_WAIT))?,
     };
     Ok(match wait.to_std() {
         Duration::ZERO => default,
@@ -209,7 +251,10 @@ pub fn wait_time(
 
 /// Parses an unsigned integer as Go does: only digits, no sign.
 pub fn parse_u64(text: &str) -> Option<u64> {
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
+    text.bytes()
+        .all(|byte| byte.is_ascii_digit())
+        .then(|| text.parse().ok())
+        .flatten()
 }
 
 #[cfg(test)]
@@ -254,7 +299,11 @@ mod tests {
             ("index=5&wait=1h", Some((5, 600))),
         ] {
             let wait = parsed(query).unwrap().read.wait;
-            assert_eq!(wait.map(|wait| (wait.index.0, wait.max.as_secs())), expected, "{query}");
+            assert_eq!(
+                wait.map(|wait| (wait.index.0, wait.max.as_secs())),
+                expected,
+                "{query}"
+            );
         }
     }
 
@@ -279,7 +328,11 @@ mod tests {
             ("dc=x", Some("x")),
             ("dc=x&datacenter=y", Some("y")),
         ] {
-            assert_eq!(parsed(query).unwrap().read.datacenter.as_deref(), expected, "{query}");
+            assert_eq!(
+                parsed(query).unwrap().read.datacenter.as_deref(),
+                expected,
+                "{query}"
+            );
         }
     }
 }

@@ -35,7 +35,13 @@ pub async fn read_both<A, B>(
             changed = api.ask(second_query.clone(), options) => changed?,
         };
     }
-    let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..*options };
+    let at_once = Options {
+        read: Read {
+            wait: None,
+            ..options.read.clone()
+        },
+        ..*options
+    };
     let first = Rows::of(api.ask(first_query.clone(), &at_once).await?, first.rows)?;
     let second = Rows::of(api.ask(second_query, &at_once).await?, second.rows)?;
     let first_index = first.shared().answer().index.0;
@@ -47,6 +53,13 @@ pub async fn read_both<A, B>(
             index = index.min(newest - 1);
         }
     }
-    let meta = Meta { index, ..api.meta(first.shared(), options) };
-    Ok(Both { first, second, meta })
+    let meta = Meta {
+        index,
+        ..api.meta(first.shared(), options)
+    };
+    Ok(Both {
+        first,
+        second,
+        meta,
+    })
 }

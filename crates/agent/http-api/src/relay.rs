@@ -47,10 +47,19 @@ pub async fn ask(
     request: RelayedRequest,
 ) -> Result<RelayedAnswer, HttpError> {
     let Relays { reads, writes, .. } = &*api.relays;
-    let (turns, node) = (if request.work.is_write() { writes } else { reads }, &request.node);
-    let _turn = timeout(ANSWER_TIME_MAX, turns.acquire()).await.map_err(|_| {
-        HttpError::busy("too many requests for other nodes are in progress: try again later")
-    })?;
+    let (turns, node) = (
+        if request.work.is_write() {
+            writes
+        } else {
+            reads
+        },
+        &request.node,
+    );
+    let _turn = timeout(ANSWER_TIME_MAX, turns.acquire())
+        .await
+        .map_err(|_| {
+            HttpError::busy("too many requests for other nodes are in progress: try again later")
+        })?;
     let asking = async {
         let mut event_due = Instant::now();
         loop {
@@ -61,7 +70,10 @@ pub async fn ask(
             }
             if Instant::now() >= event_due {
                 event_due = Instant::now() + EVENT_INTERVAL;
-                let sent = api.membership.lan.send_event(EVENT.to_owned(), node.as_str().into());
+                let sent = api
+                    .membership
+                    .lan
+                    .send_event(EVENT.to_owned(), node.as_str().into());
                 sent.await.map_err(|_| ClusterError::Stopping)?;
             }
             sleep(ASK_INTERVAL).await;
@@ -79,7 +91,9 @@ pub async fn ask(
 }
 
 async fn signal(api: &Api, relay: Relay, caller: Caller) -> Result<SignalOutcome, ClusterError> {
-    api.cluster.signal(Signal::Relay(Box::new(relay)), caller).await
+    api.cluster
+        .signal(Signal::Relay(Box::new(relay)), caller)
+        .await
 }
 
 /// Answers the requests of other agents. Never returns.
@@ -111,7 +125,16 @@ async fn answer_all(api: &Api) -> Result<(), ClusterError> {
         } else {
             carry_out(api, &request).await
         };
-        signal(api, Relay::Answer { node: request.node, id: request.id, answer }, token()).await?;
+        signal(
+            api,
+            Relay::Answer {
+                node: request.node,
+                id: request.id,
+                answer,
+            },
+            token(),
+        )
+        .await?;
     }
     Ok(())
 }
@@ -119,14 +142,23 @@ async fn answer_all(api: &Api) -> Result<(), ClusterError> {
 /// Carries out a request for this node. The caller has the right for it.
 pub async fn carry_out(api: &Api, request: &RelayedRequest) -> RelayedAnswer {
     match run(api, request).await {
-        Ok(body) => RelayedAnswer { status: StatusCode::OK.as_u16(), body },
-        Err(error) => RelayedAnswer { status: error.status.as_u16(), body: error.text.into() },
+        Ok(body) => RelayedAnswer {
+            status: StatusCode::OK.as_u16(),
+            body,
+        },
+        Err(error) => RelayedAnswer {
+            status: error.status.as_u16(),
+            body: error.text.into(),
+        },
     }
 }
 
 fn refusal(setting: &str) -> RelayedAnswer {
     let body = format!("the agent of this node refuses the request: see its http_config.{setting}");
-    RelayedAnswer { status: StatusCode::FORBIDDEN.as_u16(), body }
+    RelayedAnswer {
+        status: StatusCode::FORBIDDEN.as_u16(),
+        body,
+    }
 }
 
 /// The path of the agent's own API that does the same.
@@ -152,15 +184,21 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     let change = match &request.work {
         NodeWork::Runs => return json(&local.runs(id).await?),
         NodeWork::LoadBalancers if !id.is_empty() => {
-            let streams =
-                api.monitoring.xds.status().into_iter().filter(|own| own.is_proxy && own.id == id);
+            let streams = api
+                .monitoring
+                .xds
+                .status()
+                .into_iter()
+                .filter(|own| own.is_proxy && own.id == id);
             let row = |state| XdsClient {
                 id: id.to_owned(),
                 is_proxy: true,
                 state: Some(state),
                 ..XdsClient::default()
             };
-            return json(&Vec::from_iter(streams.chain(api.caches.mesh.roster.fault(id).map(row))));
+            return json(&Vec::from_iter(
+                streams.chain(api.caches.mesh.roster.fault(id).map(row)),
+            ));
         }
         NodeWork::LoadBalancers => return json(&api.monitoring.load_balancers.status()),
         NodeWork::Maintain { enable, reason } => {
@@ -169,7 +207,12 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
                 "" => (None, api.security.access.agent_token()),
                 id => (Some(id.into()), Caller::Anonymous),
             };
-            Request::Maintain { service, enable: *enable, reason: reason.clone(), token }
+            Request::Maintain {
+                service,
+                enable: *enable,
+                reason: reason.clone(),
+                token,
+            }
         }
         _ if id.is_empty() => return Err(HttpError::bad(messages::MISSING_SERVICE_ID)),
         NodeWork::Drain { enable: true } => Request::RegisterCheck(Box::new(CheckRegistration {
@@ -202,14 +245,21 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
 
 /// The id of the instance; empty for the node. The right was checked for the name of its service.
 fn own_instance<'a>(local: &Local, request: &'a RelayedRequest) -> Result<&'a str, HttpError> {
-    let Some((service, id)) = &request.instance else { return Ok("") };
+    let Some((service, id)) = &request.instance else {
+        return Ok("");
+    };
     match local.service(id.as_str()) {
         Some(row) if row.service == *service => Ok(id.as_str()),
-        _ => Err(HttpError::new(StatusCode::NOT_FOUND, messages::unknown_service_id(id.as_str()))),
+        _ => Err(HttpError::new(
+            StatusCode::NOT_FOUND,
+            messages::unknown_service_id(id.as_str()),
+        )),
     }
 }
 
 fn json(value: &impl Serialize) -> Result<String, HttpError> {
-    let text = serde_json::to_string(value).ok().filter(|text| text.len() <= RELAYED_BYTES_MAX);
+    let text = serde_json::to_string(value)
+        .ok()
+        .filter(|text| text.len() <= RELAYED_BYTES_MAX);
     text.ok_or_else(|| HttpError::internal("the response is too large: ask that agent directly"))
 }

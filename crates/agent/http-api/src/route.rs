@@ -55,7 +55,9 @@ pub enum Permission {
 
 impl Route {
     pub fn action(&self, method: &Method) -> Option<&'static Action> {
-        self.actions.iter().find(|action| action.methods.contains(method))
+        self.actions
+            .iter()
+            .find(|action| action.methods.contains(method))
     }
 
     /// True if it exists only while access control is on.

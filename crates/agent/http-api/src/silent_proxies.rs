@@ -39,7 +39,13 @@ impl SilentProxies {
             return None;
         }
         let mut reporting = api.caches.mesh.roster.authorized();
-        for envoy in api.monitoring.xds.status().iter().filter(|client| client.is_proxy) {
+        for envoy in api
+            .monitoring
+            .xds
+            .status()
+            .iter()
+            .filter(|client| client.is_proxy)
+        {
             reporting.remove(&envoy.id);
         }
         let checks = local.checks();
@@ -99,14 +105,23 @@ impl NodeId {
     fn own(api: &Api) -> NodeId {
         let members = api.membership.lan.watch();
         let is_own = |member: &&Member| member.name.eq_ignore_ascii_case(&api.config.node.name);
-        members.borrow().values().find(is_own).map_or(NodeId(String::new()), NodeId::of)
+        members
+            .borrow()
+            .values()
+            .find(is_own)
+            .map_or(NodeId(String::new()), NodeId::of)
     }
 
     fn digest_of(&self, proxy_id: &str) -> u16 {
         let mut digest = Context::new(&SHA256);
         digest.update(self.0.as_bytes());
         digest.update(proxy_id.as_bytes());
-        digest.finish().as_ref().first_chunk().copied().map_or(0, u16::from_be_bytes)
+        digest
+            .finish()
+            .as_ref()
+            .first_chunk()
+            .copied()
+            .map_or(0, u16::from_be_bytes)
     }
 }
 
@@ -116,7 +131,12 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
     loop {
         let silent = SilentProxies::of_agent(&api, &local, &NodeId::own(&api));
         let tag = silent.map(|silent| silent.to_tag());
-        let is_set = api.membership.lan.set_tags([(SILENT_PROXIES, tag.as_deref())]).await.is_ok();
+        let is_set = api
+            .membership
+            .lan
+            .set_tags([(SILENT_PROXIES, tag.as_deref())])
+            .await
+            .is_ok();
         if !is_set || tag.is_none() && changes.changed().await.is_err() {
             return;
         }
@@ -152,9 +172,19 @@ impl Announcements {
         let of_proxy = |proxy: &&Instance| {
             let (node_id, silent) = self.0.get(&proxy.node.node.as_str().to_lowercase())?;
             let is_silent = silent.contains(node_id, proxy.service.id.as_str());
-            Some(if is_silent { Reporting::Silent } else { Reporting::Complete })
+            Some(if is_silent {
+                Reporting::Silent
+            } else {
+                Reporting::Complete
+            })
         };
-        match proxies.iter().filter(is_running).map(of_proxy).reduce(together).flatten() {
+        match proxies
+            .iter()
+            .filter(is_running)
+            .map(of_proxy)
+            .reduce(together)
+            .flatten()
+        {
             Some(Reporting::Complete) if hides_others => Some(Reporting::Partial),
             reporting => reporting,
         }
@@ -163,7 +193,11 @@ impl Announcements {
 
 /// None stands for proxies of which nothing is known.
 fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reporting> {
-    if one == other { one } else { Some(Reporting::Partial) }
+    if one == other {
+        one
+    } else {
+        Some(Reporting::Partial)
+    }
 }
 
 /// True if the port of a proxy is closed, or its agent is dead. With any other failing check, it
@@ -190,12 +224,21 @@ mod tests {
         let none_silent = (NodeId("id".to_owned()), SilentProxies::of_tag("none"));
         let announcements = Announcements([("n1".to_owned(), none_silent)].into());
         let proxy = Instance {
-            node: Arc::new(NodeRow { node: "n1".into(), ..NodeRow::default() }),
+            node: Arc::new(NodeRow {
+                node: "n1".into(),
+                ..NodeRow::default()
+            }),
             service: Arc::new(ServiceRow::default()),
             checks: Default::default(),
         };
-        assert_eq!(announcements.reporting(&[&proxy], false), Some(Reporting::Complete));
-        assert_eq!(announcements.reporting(&[&proxy], true), Some(Reporting::Partial));
+        assert_eq!(
+            announcements.reporting(&[&proxy], false),
+            Some(Reporting::Complete)
+        );
+        assert_eq!(
+            announcements.reporting(&[&proxy], true),
+            Some(Reporting::Partial)
+        );
     }
 
     #[test]
@@ -209,7 +252,11 @@ mod tests {
                 tag.len() < 64 && ids[..count].iter().all(|id| silent.contains(node, id)),
                 "{tag}"
             );
-            assert_eq!(silent.contains(node, "db"), count > LISTED_PROXIES_MAX, "{tag}");
+            assert_eq!(
+                silent.contains(node, "db"),
+                count > LISTED_PROXIES_MAX,
+                "{tag}"
+            );
         }
     }
 

@@ -30,7 +30,14 @@ pub async fn maintain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run(&api, &call, NodeWork::Drain { enable: enable(&call)? }).await
+    run(
+        &api,
+        &call,
+        NodeWork::Drain {
+            enable: enable(&call)?,
+        },
+    )
+    .await
 }
 
 pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -60,7 +67,11 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
     let node = &request.node;
     let members = api.membership.lan.watch();
     let is_it = |name: &str| name.eq_ignore_ascii_case(node.as_str());
-    let member = members.borrow().values().find(|member| is_it(&member.name)).cloned();
+    let member = members
+        .borrow()
+        .values()
+        .find(|member| is_it(&member.name))
+        .cloned();
     let answer = match member.as_ref().map(|member| member.status) {
         _ if is_it(&api.config.node.name) => relay::carry_out(api, &request).await,
         Some(MemberStatus::Alive) if member.as_ref().is_some_and(is_consul) => {
@@ -74,7 +85,10 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
         Some(MemberStatus::Alive) => relay::ask(api, &call.caller, request.clone()).await?,
         // When it comes back, the agent replaces the rows of its node.
         Some(MemberStatus::Failed) if request.work != NodeWork::Deregister => {
-            let text = format!("the agent of {:?} has failed: start it first", node.as_str());
+            let text = format!(
+                "the agent of {:?} has failed: start it first",
+                node.as_str()
+            );
             return Err(HttpError::new(StatusCode::BAD_GATEWAY, text));
         }
         _ => return in_catalog(api, call, request).await,
@@ -101,7 +115,11 @@ async fn find(
     let needs_id = matches!(work, NodeWork::Drain { .. } | NodeWork::Deregister);
     call.notes.name("node", name.as_str());
     // A refusal names its right, while a row that is hidden only seems absent.
-    let access = if work.is_write() { Access::Write } else { Access::Read };
+    let access = if work.is_write() {
+        Access::Write
+    } else {
+        Access::Read
+    };
     if (needs_id || id.is_some()) && !rights.allows_any(Resource::Service, access) {
         return Err(rights.denial(Resource::Service.need(access, "")).into());
     }
@@ -110,23 +128,42 @@ async fn find(
         return Err(HttpError::bad("the parameter service-id is missing"));
     }
     let absent = |what| HttpError::new(StatusCode::NOT_FOUND, format!("the catalog has no {what}"));
-    let read = if work.is_write() { Read::of(&call.caller) } else { Read::stale(&call.caller) };
+    let read = if work.is_write() {
+        Read::of(&call.caller)
+    } else {
+        Read::stale(&call.caller)
+    };
     let found = api.cluster.read(query::node(name.clone()), read).await?;
-    let (node, services) =
-        found.as_ref().ok_or_else(|| absent(format!("node {:?}", name.as_str())))?;
+    let (node, services) = found
+        .as_ref()
+        .ok_or_else(|| absent(format!("node {:?}", name.as_str())))?;
     let instance = id.map(|id| {
         let row = services.iter().find(|row| row.id.as_str() == id);
         let row =
             row.ok_or_else(|| absent(format!("instance {id:?} there that the token may read")))?;
         Ok::<_, HttpError>((row.service.clone(), row.id.clone()))
     });
-    let (id, node, instance) = (uuid::Uuid::new_v4(), node.node.clone(), instance.transpose()?);
-    Ok(RelayedRequest { id, node, instance, work })
+    let (id, node, instance) = (
+        uuid::Uuid::new_v4(),
+        node.node.clone(),
+        instance.transpose()?,
+    );
+    Ok(RelayedRequest {
+        id,
+        node,
+        instance,
+        work,
+    })
 }
 
 /// Makes the change in the catalog with the caller's token, unless the catalog has it.
 async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<Reply, HttpError> {
-    let RelayedRequest { node, instance, work, .. } = request;
+    let RelayedRequest {
+        node,
+        instance,
+        work,
+        ..
+    } = request;
     let service_id = instance.map(|(_, id)| id);
     let check = |id: String, name: &str, status, notes: &str| CheckRow {
         id: id.into(),
@@ -138,13 +175,26 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
     };
     let maintenance = |reason: &str| {
         let made = maintenance_check(service_id.as_ref(), reason.to_owned());
-        check(made.check_id, &made.name, CheckStatus::Critical, &made.notes)
+        check(
+            made.check_id,
+            &made.name,
+            CheckStatus::Critical,
+            &made.notes,
+        )
     };
     let (row, enable) = match (&work, &service_id) {
         (NodeWork::Maintain { enable, reason }, _) => (Some(maintenance(reason)), *enable),
         (NodeWork::Drain { enable }, Some(id)) => {
             let id = format!("{}{id}", messages::SERVICE_DRAIN_CHECK);
-            (Some(check(id, relay::DRAIN_NAME, CheckStatus::Warning, relay::DRAIN_NOTES)), *enable)
+            (
+                Some(check(
+                    id,
+                    relay::DRAIN_NAME,
+                    CheckStatus::Warning,
+                    relay::DRAIN_NOTES,
+                )),
+                *enable,
+            )
         }
         (NodeWork::Deregister, Some(_)) => (None, false),
         _ => {
@@ -153,28 +203,61 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
         }
     };
     let read = Read::of(&call.caller);
-    let infos = api.cluster.read(query::node_info(node.clone()), read).await?;
+    let infos = api
+        .cluster
+        .read(query::node_info(node.clone()), read)
+        .await?;
     let is_there = infos.iter().any(|info| match &row {
         Some(row) => info.checks.iter().any(|it| it.id == row.id),
-        None => info.services.iter().any(|it| Some(&it.id) == service_id.as_ref()),
+        None => info
+            .services
+            .iter()
+            .any(|it| Some(&it.id) == service_id.as_ref()),
     });
     if is_there == enable {
         return Ok(Reply::done());
     }
-    let path = if enable { "/v1/catalog/register" } else { "/v1/catalog/deregister" };
+    let path = if enable {
+        "/v1/catalog/register"
+    } else {
+        "/v1/catalog/deregister"
+    };
     access::refuse_blocked(api, path)?;
     let command = match row {
         Some(row) if enable => {
-            let node = NodeRow { node, ..NodeRow::default() };
+            let node = NodeRow {
+                node,
+                ..NodeRow::default()
+            };
             let (skip_node_update, service, checks) = (true, None, vec![row]);
-            CatalogCommand::Register(Register { node, skip_node_update, service, checks }.into())
+            CatalogCommand::Register(
+                Register {
+                    node,
+                    skip_node_update,
+                    service,
+                    checks,
+                }
+                .into(),
+            )
         }
-        Some(CheckRow { id, .. }) => {
-            CatalogCommand::Deregister(Deregister { node, service_id: None, check_id: Some(id) })
-        }
-        None => CatalogCommand::Deregister(Deregister { node, service_id, check_id: None }),
+        Some(CheckRow { id, .. }) => CatalogCommand::Deregister(Deregister {
+            node,
+            service_id: None,
+            check_id: Some(id),
+        }),
+        None => CatalogCommand::Deregister(Deregister {
+            node,
+            service_id,
+            check_id: None,
+        }),
     };
-    match api.cluster.propose(Command::Catalog(command), options::write(call, &api.config)?).await?
+    match api
+        .cluster
+        .propose(
+            Command::Catalog(command),
+            options::write(call, &api.config)?,
+        )
+        .await?
     {
         Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
         _ => Ok(Reply::done()),

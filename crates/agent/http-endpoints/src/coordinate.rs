@@ -16,7 +16,10 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The coordinates of each datacenter's servers, as one server of this datacenter knows them.
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    Ok(Reply::json(&datacenter_maps(&api).await?, api.layout(&call.params)))
+    Ok(Reply::json(
+        &datacenter_maps(&api).await?,
+        api.layout(&call.params),
+    ))
 }
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -31,7 +34,10 @@ pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 fn segment(call: &Call) -> Option<String> {
-    call.params.find("segment").filter(|text| !text.is_empty()).map(str::to_owned)
+    call.params
+        .find("segment")
+        .filter(|text| !text.is_empty())
+        .map(str::to_owned)
 }
 
 async fn read(
@@ -56,5 +62,7 @@ pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::refuse_tenancy(&call)?;
     options::own_datacenter(&call.params, &api.config)?;
     let entry: wire::CoordinateEntry = json_body(call.body, BODY_BYTES_MAX).await?;
-    store(&api, entry, call.caller).await.map(|()| Reply::done())
+    store(&api, entry, call.caller)
+        .await
+        .map(|()| Reply::done())
 }

@@ -48,19 +48,35 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         ..UserEvent::default()
     };
     let own_datacenter = options::own_datacenter(&call.params, &api.config);
-    event.payload = Base64(call.body.read(PAYLOAD_BYTES_MAX, messages::event_too_large).await?);
+    event.payload = Base64(
+        call.body
+            .read(PAYLOAD_BYTES_MAX, messages::event_too_large)
+            .await?,
+    );
     let filters = filters(&event)?;
     own_datacenter?;
     ask_server(&api, &call.caller, &event.name).await?;
     event.id = uuid::Uuid::new_v4().to_string();
     // The message has the name already.
-    let encoded = to_json(&UserEvent { name: String::new(), ..event.clone() }, Layout::Compact);
+    let encoded = to_json(
+        &UserEvent {
+            name: String::new(),
+            ..event.clone()
+        },
+        Layout::Compact,
+    );
     let bytes = event.name.len() + encoded.len();
     if bytes > EVENT_BYTES_MAX {
-        return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, too_long(bytes)));
+        return Err(HttpError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            too_long(bytes),
+        ));
     }
     if api.membership.is_remote {
-        let send = ServerCall::SendEvent { name: event.name.clone(), payload: encoded };
+        let send = ServerCall::SendEvent {
+            name: event.name.clone(),
+            payload: encoded,
+        };
         api.cluster.call(send, call.caller).await?;
         return Ok(Reply::json(&event, layout));
     }
@@ -68,10 +84,17 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if let Some(pool) = api.membership.lan.handle() {
         pool.copy_event_for_consul(&event.name, &encoded).await;
     }
-    let sent = api.membership.lan.send_event(event.name.clone(), encoded).await;
+    let sent = api
+        .membership
+        .lan
+        .send_event(event.name.clone(), encoded)
+        .await;
     let ltime = sent.map_err(|_| ClusterError::Stopping)?;
     if is_wanted {
-        api.events.push(UserEvent { ltime, ..event.clone() });
+        api.events.push(UserEvent {
+            ltime,
+            ..event.clone()
+        });
     }
     Ok(Reply::json(&event, layout))
 }
@@ -102,7 +125,9 @@ fn too_long(bytes: usize) -> String {
 
 /// Remembers the events of other agents that concern this one, until the shutdown.
 pub async fn receive(api: Api, shutdown: CancellationToken) {
-    let Some(mut events) = api.membership.lan.events() else { return };
+    let Some(mut events) = api.membership.lan.events() else {
+        return;
+    };
     while let Some(received) = shutdown.run_until_cancelled(events.recv()).await {
         match received {
             Ok(event) if event.name == resync::EVENT && event.payload.is_empty() => {
@@ -115,13 +140,19 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
                 api.security.access.report_request.notify_one()
             }
             Ok(event) if event.name == relay::EVENT && !event.payload.starts_with(b"{") => {
-                if event.payload.eq_ignore_ascii_case(api.config.node.name.as_bytes()) {
+                if event
+                    .payload
+                    .eq_ignore_ascii_case(api.config.node.name.as_bytes())
+                {
                     api.relays.has_request.notify_one();
                 }
             }
             Ok(event) => remember(&api, event).await,
             Err(RecvError::Lagged(lost)) => {
-                tracing::warn!(lost, "this agent missed user events: too many arrived at once");
+                tracing::warn!(
+                    lost,
+                    "this agent missed user events: too many arrived at once"
+                );
             }
             Err(RecvError::Closed) => return,
         }
@@ -129,21 +160,31 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
 }
 
 async fn remember(api: &Api, received: tribune_gossip::UserEvent) {
-    let Some(event) = decode(received) else { return };
+    let Some(event) = decode(received) else {
+        return;
+    };
     let is_wanted = async { is_wanted(api, &filters(&event)?).await };
     match is_wanted.await {
         Ok(true) => api.events.push(event),
         Ok(false) => {}
         Err(error) => {
             let (name, error) = (event.name, &*error.text);
-            tracing::warn!(name, error, "ignored a user event: its filters cannot be applied");
+            tracing::warn!(
+                name,
+                error,
+                "ignored a user event: its filters cannot be applied"
+            );
         }
     }
 }
 
 /// The event of one of Tribune's or Consul's agents. Other programs in the pool have their own.
 fn decode(received: tribune_gossip::UserEvent) -> Option<UserEvent> {
-    let tribune_gossip::UserEvent { time: ltime, name, payload } = received;
+    let tribune_gossip::UserEvent {
+        time: ltime,
+        name,
+        payload,
+    } = received;
     if let Some(event) = ConsulEvent::decode(&name, &payload) {
         return (!event.is_copy).then(|| UserEvent {
             id: event.id.to_owned(),
@@ -157,7 +198,11 @@ fn decode(received: tribune_gossip::UserEvent) -> Option<UserEvent> {
         });
     }
     let event = serde_json::from_slice::<UserEvent>(&payload).ok()?;
-    (event.version == VERSION).then_some(UserEvent { name, ltime, ..event })
+    (event.version == VERSION).then_some(UserEvent {
+        name,
+        ltime,
+        ..event
+    })
 }
 
 /// True if an event with these filters is for this agent.
@@ -169,9 +214,12 @@ async fn is_wanted(api: &Api, filters: &Filters) -> Result<bool, HttpError> {
         // A client agent has all its services itself, and needs no server for them.
         (_, Some(local)) if !api.config.role.server => local.services().values().cloned().collect(),
         _ => {
-            let node =
-                lookup::node(api, &api.security.access.agent_token(), own_name.as_str().into())
-                    .await?;
+            let node = lookup::node(
+                api,
+                &api.security.access.agent_token(),
+                own_name.as_str().into(),
+            )
+            .await?;
             node.map(|(_, services)| services).unwrap_or_default()
         }
     };
@@ -204,7 +252,9 @@ fn matches(
 ) -> Result<bool, HttpError> {
     let budget = Budget::default();
     let is_match = |pattern: &Option<Pattern>, text: &str| {
-        pattern.as_ref().is_none_or(|pattern| pattern.is_match(text, &budget))
+        pattern
+            .as_ref()
+            .is_none_or(|pattern| pattern.is_match(text, &budget))
     };
     let is_wanted = |row: &Arc<ServiceRow>| {
         let tags = row.tags.as_deref().unwrap_or_default();
@@ -212,7 +262,11 @@ fn matches(
             && (of_tag.is_none() || tags.iter().any(|tag| is_match(of_tag, tag)))
     };
     let found = is_match(of_node, node) && (of_service.is_none() || services.iter().any(is_wanted));
-    if budget.is_exceeded() { Err(FilterError::TooCostly.into()) } else { Ok(found) }
+    if budget.is_exceeded() {
+        Err(FilterError::TooCostly.into())
+    } else {
+        Ok(found)
+    }
 }
 
 /// Source: transcripts/event/more.txt for the text.
@@ -232,20 +286,32 @@ fn expression(kind: &str, text: &str) -> Result<Option<Pattern>, HttpError> {
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let name = call.params.get("name");
-    let deadline = options.read.wait.map(|wait| (wait.index.0, Instant::now() + wait.max));
+    let deadline = options
+        .read
+        .wait
+        .map(|wait| (wait.index.0, Instant::now() + wait.max));
     let mut changes = api.events.0.subscribe();
     let (events, is_filtered) = loop {
         changes.mark_unchanged();
         let rights = access::rights(&api, &call.caller).await?;
         let need = Resource::Event.read(name);
-        rights.count(if name.is_empty() { need.and_below() } else { need });
+        rights.count(if name.is_empty() {
+            need.and_below()
+        } else {
+            need
+        });
         let (mut events, visible) = (api.events.list(name), RowFilter::new(&rights));
         events.retain(|event| visible.shows(Resource::Event, &event.name));
         let is_filtered = visible.is_filtered();
-        let Some((index, deadline)) = deadline else { break (events, is_filtered) };
+        let Some((index, deadline)) = deadline else {
+            break (events, is_filtered);
+        };
         let new_rights = access::rights_change(api.clone(), call.caller.clone(), rights.clone());
         if pseudo_index(&events) != index
-            || !api.lifecycle.changed(deadline, &mut changes, new_rights).await
+            || !api
+                .lifecycle
+                .changed(deadline, &mut changes, new_rights)
+                .await
         {
             break (events, is_filtered);
         }
@@ -259,7 +325,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 ///
 /// Source: Consul 2.1 documentation, "Event HTTP API".
 fn pseudo_index(events: &[UserEvent]) -> u64 {
-    let newest = events.last().and_then(|event| event.id.parse::<uuid::Uuid>().ok());
+    let newest = events
+        .last()
+        .and_then(|event| event.id.parse::<uuid::Uuid>().ok());
     newest.map_or(INDEX_NONE, |id| {
         let (high, low) = id.as_u64_pair();
         high ^ low

@@ -10,12 +10,17 @@ pub(crate) struct FoldedHealth(Sidecars<Health>);
 impl FoldedHealth {
     /// Finds the sidecars among these instances.
     pub fn new(instances: &[Instance]) -> FoldedHealth {
-        let states = instances.iter().map(|row| (&*row.service, instance_health(row)));
+        let states = instances
+            .iter()
+            .map(|row| (&*row.service, instance_health(row)));
         let failing = Sidecars::new(states.filter(|(_, health)| *health != Health::Passing));
         FoldedHealth(failing.keep_lowest_by(|health| *health))
     }
 
     pub fn of(&self, instance: &Instance) -> Health {
-        self.0.of(&instance.service).copied().fold(instance_health(instance), Health::min)
+        self.0
+            .of(&instance.service)
+            .copied()
+            .fold(instance_health(instance), Health::min)
     }
 }

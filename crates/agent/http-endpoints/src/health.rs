@@ -17,9 +17,21 @@ use tribune_state::{NodeName, ServiceName};
 
 use crate::catalog::{HEALTH_VIEW, Read, ReadSpec, service_read};
 
-const INSTANCES: ReadSpec = ReadSpec { filter: Some(&INSTANCE), node_meta: true, near: true };
-const CHECKS: ReadSpec = ReadSpec { filter: Some(&CHECK), node_meta: true, near: true };
-const NODE_CHECKS: ReadSpec = ReadSpec { filter: Some(&CHECK), node_meta: false, near: false };
+const INSTANCES: ReadSpec = ReadSpec {
+    filter: Some(&INSTANCE),
+    node_meta: true,
+    near: true,
+};
+const CHECKS: ReadSpec = ReadSpec {
+    filter: Some(&CHECK),
+    node_meta: true,
+    near: true,
+};
+const NODE_CHECKS: ReadSpec = ReadSpec {
+    filter: Some(&CHECK),
+    node_meta: false,
+    near: false,
+};
 
 pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     instances(&api, &call, false).await
@@ -37,11 +49,18 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
     }
     // Consul's streaming cache refuses a bad filter: the error has no headers of a read.
     let read = Read::begin(api, call, query::instances(wanted), INSTANCES);
-    let mut read = read.map_err(|error| HttpError { has_meta: false, ..error })?;
-    let polled = ["near", "merge-central-config"].iter().any(|name| call.params.has(name));
+    let mut read = read.map_err(|error| HttpError {
+        has_meta: false,
+        ..error
+    })?;
+    let polled = ["near", "merge-central-config"]
+        .iter()
+        .any(|name| call.params.has(name));
     let waits = read.options.cached || read.options.read.wait.is_some();
     read.is_streamed = !polled && waits;
-    read.from_agent_view().list(HEALTH_VIEW, Piece::Health).await
+    read.from_agent_view()
+        .list(HEALTH_VIEW, Piece::Health)
+        .await
 }
 
 fn wanted(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
@@ -56,19 +75,36 @@ fn wanted(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
 
 /// The ingress gateways of a service.
 pub async fn ingress(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    Read::begin(&api, &call, query::ingress(wanted(&call, false)?), INSTANCES)?
-        .list(HEALTH_VIEW, Piece::Health)
-        .await
+    Read::begin(
+        &api,
+        &call,
+        query::ingress(wanted(&call, false)?),
+        INSTANCES,
+    )?
+    .list(HEALTH_VIEW, Piece::Health)
+    .await
 }
 
 pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_or(messages::MISSING_NODE_NAME)?;
-    checks(&api, &call, query::node_checks(NodeName::from(name)), NODE_CHECKS).await
+    checks(
+        &api,
+        &call,
+        query::node_checks(NodeName::from(name)),
+        NODE_CHECKS,
+    )
+    .await
 }
 
 pub async fn checks_of(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_or(messages::MISSING_SERVICE_NAME)?;
-    checks(&api, &call, query::service_checks(ServiceName::from(name)), CHECKS).await
+    checks(
+        &api,
+        &call,
+        query::service_checks(ServiceName::from(name)),
+        CHECKS,
+    )
+    .await
 }
 
 pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -82,5 +118,7 @@ async fn checks(
     what: TypedQuery<Vec<Arc<CheckRow>>, Catalog>,
     spec: ReadSpec,
 ) -> Result<Reply, HttpError> {
-    Read::begin(api, call, what, spec)?.list(HEALTH_VIEW, Piece::Check).await
+    Read::begin(api, call, what, spec)?
+        .list(HEALTH_VIEW, Piece::Check)
+        .await
 }

@@ -22,9 +22,21 @@ use tribune_state::{NodeName, query};
 use crate::catalog::{Read, ReadSpec};
 pub use crate::mesh::topology::service_topology;
 
-const NODES: ReadSpec = ReadSpec { filter: Some(&NODE_INFO), node_meta: false, near: false };
-const ONE_NODE: ReadSpec = ReadSpec { filter: None, node_meta: false, near: false };
-const INSTANCES: ReadSpec = ReadSpec { filter: Some(&INSTANCE), node_meta: false, near: false };
+const NODES: ReadSpec = ReadSpec {
+    filter: Some(&NODE_INFO),
+    node_meta: false,
+    near: false,
+};
+const ONE_NODE: ReadSpec = ReadSpec {
+    filter: None,
+    node_meta: false,
+    near: false,
+};
+const INSTANCES: ReadSpec = ReadSpec {
+    filter: Some(&INSTANCE),
+    node_meta: false,
+    near: false,
+};
 
 const VIEW: usize = 0;
 /// The form of a single node, which is not in a list.
@@ -32,7 +44,13 @@ const ONE_VIEW: usize = 1;
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let read = Read::begin(&api, &call, query::node_infos(), NODES)?.without_mode();
-    read.one(VIEW, |found| found.iter().map(|node| info(&api, node)).collect::<Vec<_>>()).await
+    read.one(VIEW, |found| {
+        found
+            .iter()
+            .map(|node| info(&api, node))
+            .collect::<Vec<_>>()
+    })
+    .await
 }
 
 pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -42,7 +60,8 @@ pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if read.options.read.wait.is_none() && lookup::node(&api, &call.caller, name).await?.is_none() {
         return Ok(Reply::status(StatusCode::NOT_FOUND));
     }
-    read.one(ONE_VIEW, |found| found.first().map(|node| info(&api, node))).await
+    read.one(ONE_VIEW, |found| found.first().map(|node| info(&api, node)))
+        .await
 }
 
 fn info(api: &Api, node_info: &NodeInfo) -> wire::NodeInfo {
@@ -51,7 +70,8 @@ fn info(api: &Api, node_info: &NodeInfo) -> wire::NodeInfo {
     // Source: recordings random/catalog5, random/query10.
     if node_info.node.node.folded() == NodeName::from(api.config.node.name.as_str()).folded() {
         let meta = node.meta.get_or_insert_default();
-        meta.entry(META_VERSION.to_owned()).or_insert_with(|| CONSUL_VERSION.to_owned());
+        meta.entry(META_VERSION.to_owned())
+            .or_insert_with(|| CONSUL_VERSION.to_owned());
     }
     wire::NodeInfo {
         id: node.id,
@@ -60,7 +80,11 @@ fn info(api: &Api, node_info: &NodeInfo) -> wire::NodeInfo {
         address: node.address,
         tagged_addresses: node.tagged_addresses,
         meta: node.meta,
-        services: node_info.services.iter().map(|row| (&**row).into()).collect(),
+        services: node_info
+            .services
+            .iter()
+            .map(|row| (&**row).into())
+            .collect(),
         checks: node_info.checks.iter().map(|row| (&**row).into()).collect(),
     }
 }
@@ -86,9 +110,15 @@ pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSumma
     let mut services: SortedMap<&str, Vec<&Instance>> = SortedMap::new();
     let mut proxies = services.clone();
     for instance in found {
-        services.entry(instance.service.service.as_str()).or_default().push(instance);
+        services
+            .entry(instance.service.service.as_str())
+            .or_default()
+            .push(instance);
         if instance.service.kind == KIND_CONNECT_PROXY {
-            proxies.entry(instance.service.proxy_destination.as_str()).or_default().push(instance);
+            proxies
+                .entry(instance.service.proxy_destination.as_str())
+                .or_default()
+                .push(instance);
         }
     }
     let named = |(name, instances): (&str, Vec<&Instance>)| wire::ServiceSummary {
@@ -103,18 +133,29 @@ fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSumma
     let texts = |set: SortedSet<&str>| set.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let some = |list: Vec<String>| (!list.is_empty()).then_some(list);
     let services = || instances.iter().map(|instance| &instance.service);
-    let tags =
-        services().filter_map(|service| service.tags.as_deref()).flatten().map(String::as_str);
+    let tags = services()
+        .filter_map(|service| service.tags.as_deref())
+        .flatten()
+        .map(String::as_str);
     let sources = services().filter_map(|service| service.meta.as_ref()?.get(EXTERNAL_SOURCE));
     let all = || instances.iter().chain(proxies);
     let checks = all().flat_map(|instance| &instance.checks);
-    let checks: HashMap<_, _> =
-        checks.map(|row| ((row.node.as_str(), row.id.as_str()), &row.status)).collect();
+    let checks: HashMap<_, _> = checks
+        .map(|row| ((row.node.as_str(), row.id.as_str()), &row.status))
+        .collect();
     let count = |wanted: &CheckStatus| checks.values().filter(|status| **status == wanted).count();
     wire::ServiceSummary {
-        kind: instances.last().map_or("", |instance| &instance.service.kind).to_owned(),
+        kind: instances
+            .last()
+            .map_or("", |instance| &instance.service.kind)
+            .to_owned(),
         tags: some(texts(tags.collect())),
-        nodes: texts(instances.iter().map(|instance| instance.node.node.as_str()).collect()),
+        nodes: texts(
+            instances
+                .iter()
+                .map(|instance| instance.node.node.as_str())
+                .collect(),
+        ),
         external_sources: some(texts(sources.collect())),
         instance_count: instances.len(),
         checks_passing: count(&CheckStatus::Passing),
@@ -138,7 +179,10 @@ pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         let counted = overview(&lookup::ask(&api, &call.caller, lookup::census(&api)).await?);
         *api.caches.summaries.overview.lock() = (Instant::now(), counted);
     }
-    Ok(Reply::json(&api.caches.summaries.overview.lock().1, api.layout(&call.params)))
+    Ok(Reply::json(
+        &api.caches.summaries.overview.lock().1,
+        api.layout(&call.params),
+    ))
 }
 
 fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
@@ -157,7 +201,10 @@ fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
             states.push(of_id("").max(of_id(row.id.as_str())));
         }
     }
-    let service = |(name, states)| wire::HealthSummary { name: str::to_owned(name), ..sum(states) };
+    let service = |(name, states)| wire::HealthSummary {
+        name: str::to_owned(name),
+        ..sum(states)
+    };
     wire::CatalogOverview {
         nodes: Some(vec![sum(infos.iter().map(|info| worst(&info.checks)))]),
         services: Some(services.into_iter().map(service).collect()),
@@ -167,7 +214,11 @@ fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
 
 /// The worst status of these checks.
 fn worst<'a>(checks: impl IntoIterator<Item = &'a Arc<CheckRow>>) -> &'a CheckStatus {
-    checks.into_iter().map(|row| &row.status).max().unwrap_or(&CheckStatus::Passing)
+    checks
+        .into_iter()
+        .map(|row| &row.status)
+        .max()
+        .unwrap_or(&CheckStatus::Passing)
 }
 
 fn sum<'a>(states: impl IntoIterator<Item = &'a CheckStatus>) -> wire::HealthSummary {
@@ -193,5 +244,8 @@ pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpE
 }
 
 pub async fn metrics_proxy(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
-    Err(HttpError::new(StatusCode::NOT_FOUND, messages::METRICS_PROXY_DISABLED))
+    Err(HttpError::new(
+        StatusCode::NOT_FOUND,
+        messages::METRICS_PROXY_DISABLED,
+    ))
 }

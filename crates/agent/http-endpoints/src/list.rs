@@ -70,7 +70,11 @@ pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     options::own_datacenter(&call.params, &api.config)?;
     // This renews the permissions. After a restart without servers, the caller's own views remain.
     let has_leader = api.cluster.contact().known_leader;
-    let consistency = if has_leader { Consistency::Default } else { Consistency::Stale };
+    let consistency = if has_leader {
+        Consistency::Default
+    } else {
+        Consistency::Stale
+    };
     let checked = api.cluster.rights(call.caller.clone(), consistency).await;
     let found = api.cluster.memory(&call.caller).known_services();
     match checked {
@@ -89,8 +93,16 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     };
     access::refuse_blocked(api, same_data)?;
     let (options, wanted) = (Options::parse(call, &api.config)?, parse(call, list)?);
-    let newest = api.read(query::list_index(wanted.source()), &options).await?;
-    let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..options };
+    let newest = api
+        .read(query::list_index(wanted.source()), &options)
+        .await?;
+    let at_once = Options {
+        read: Read {
+            wait: None,
+            ..options.read.clone()
+        },
+        ..options
+    };
     let slot = api.caches.summaries.lists.slot(&wanted, &at_once);
     let mut shared = slot.lock().await;
     let seen = options.read.wait.map_or(Index(0), |wait| wait.index);
@@ -102,7 +114,10 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         {
             (at, listed)
         }
-        _ => (Instant::now(), api.read(query::list(wanted), &at_once).await?),
+        _ => (
+            Instant::now(),
+            api.read(query::list(wanted), &at_once).await?,
+        ),
     };
     let (answer, layout) = (listed.1.shared(), api.layout(&call.params));
     let reply = match &*listed.1 {
@@ -115,7 +130,12 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     };
     let (index, is_filtered) = (answer.answer().index.0, answer.answer().is_filtered);
     *shared = (reply.body.len() <= SHARED_BYTES_MAX).then_some(listed);
-    Ok(Meta { index, is_filtered, ..api.meta(newest.shared(), &at_once) }.put(reply))
+    Ok(Meta {
+        index,
+        is_filtered,
+        ..api.meta(newest.shared(), &at_once)
+    }
+    .put(reply))
 }
 
 #[derive(Serialize)]
@@ -128,9 +148,15 @@ struct FoldedService<'a> {
 }
 
 fn with_sidecars(page: &Page<(ListedService, HealthCounts)>) -> Page<FoldedService<'_>> {
-    let rows =
-        page.rows.iter().map(|(service, sidecars)| FoldedService { service, sidecars: *sidecars });
-    Page { total: page.total, counts: page.counts, rows: rows.collect() }
+    let rows = page.rows.iter().map(|(service, sidecars)| FoldedService {
+        service,
+        sidecars: *sidecars,
+    });
+    Page {
+        total: page.total,
+        counts: page.counts,
+        rows: rows.collect(),
+    }
 }
 
 fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
@@ -144,7 +170,9 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
         List::Folder(_) => (&CHECK, &["filter", "status", "node", "service", "search"]),
     };
     if let Some(name) = foreign.iter().find(|name| given(name).is_some()) {
-        return Err(HttpError::bad(format!("this list has no parameter {name:?}")));
+        return Err(HttpError::bad(format!(
+            "this list has no parameter {name:?}"
+        )));
     }
     let status = match params.get("status") {
         "" => None,
@@ -162,7 +190,9 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
     };
     let search = params.get("search").to_owned();
     if search.len() > SEARCH_BYTES_MAX {
-        return Err(HttpError::bad(format!("search is longer than {SEARCH_BYTES_MAX} bytes")));
+        return Err(HttpError::bad(format!(
+            "search is longer than {SEARCH_BYTES_MAX} bytes"
+        )));
     }
     let (first, (offset, limit)) = (ListQuery::of(list), page_range(params)?);
     let now_s = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(u32::MAX);
@@ -192,5 +222,8 @@ pub fn page_range(params: &Params) -> Result<(usize, Option<usize>), HttpError> 
             .map(Some)
             .ok_or_else(|| HttpError::bad(format!("{name} is {text:?}: use 0 to {max}"))),
     };
-    Ok((number("offset", u32::MAX as usize)?.unwrap_or(0), number("limit", ROWS_MAX)?))
+    Ok((
+        number("offset", u32::MAX as usize)?.unwrap_or(0),
+        number("limit", ROWS_MAX)?,
+    ))
 }

@@ -36,13 +36,18 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let request = read(&body, &api.config.node.name).map_err(undecodable)?;
     options::own_datacenter(&call.params, &api.config)?;
     let delay_max = GoDuration::from(Duration::from_nanos(LOCK_DELAY_NS_MAX));
-    let long_delay = request.lock_delay.map(|delay| delay.0).filter(|delay| *delay > delay_max);
+    let long_delay = request
+        .lock_delay
+        .map(|delay| delay.0)
+        .filter(|delay| *delay > delay_max);
     let warning =
         long_delay.map(|delay| format!("LockDelay is {delay}, but servers use {delay_max}"));
     let id = begin(&api, with_default_checks(request), write).await?;
     call.notes.name("session", &id.to_string());
     let reply = Reply::json(&SessionCreated { id: id.to_string() }, layout);
-    Ok(warning.iter().fold(reply, |reply, why| access::with_warning(reply, why)))
+    Ok(warning
+        .iter()
+        .fold(reply, |reply, why| access::with_warning(reply, why)))
 }
 
 /// Decodes a body over its defaults, as Consul does: a field that is absent differs from one that
@@ -50,13 +55,24 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 ///
 /// Source: recordings random/session1, random/session5, random/session7.
 fn read(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
-    let value = if body.is_empty() { Value::Null } else { parse(body)? };
-    let mut value = if value.is_null() { Value::Object(Map::new()) } else { value };
+    let value = if body.is_empty() {
+        Value::Null
+    } else {
+        parse(body)?
+    };
+    let mut value = if value.is_null() {
+        Value::Object(Map::new())
+    } else {
+        value
+    };
     if let Value::Object(fields) = &mut value {
         fields.retain(|name, value| !value.is_null() || !name.eq_ignore_ascii_case("Node"));
         let checks = Value::from(vec![CHECK_DEFAULT]);
-        let defaults =
-            [("Node", own_node.into()), ("Checks", checks.clone()), ("NodeChecks", checks)];
+        let defaults = [
+            ("Node", own_node.into()),
+            ("Checks", checks.clone()),
+            ("NodeChecks", checks),
+        ];
         for (name, default) in defaults {
             if !fields.keys().any(|key| key.eq_ignore_ascii_case(name)) {
                 fields.insert(name.to_owned(), default);
@@ -71,10 +87,19 @@ fn read(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
 fn with_default_checks(request: SessionRequest) -> SessionRequest {
     let has_none = request.checks.as_ref().is_none_or(Vec::is_empty);
     let has_none_of_node = request.node_checks.as_ref().is_none_or(Vec::is_empty);
-    let checks =
-        request.checks.filter(|checks| !has_none_of_node && checks.as_slice() != [CHECK_DEFAULT]);
-    let node_checks = if has_none { Some(Vec::new()) } else { request.node_checks };
-    SessionRequest { checks, node_checks, ..request }
+    let checks = request
+        .checks
+        .filter(|checks| !has_none_of_node && checks.as_slice() != [CHECK_DEFAULT]);
+    let node_checks = if has_none {
+        Some(Vec::new())
+    } else {
+        request.node_checks
+    };
+    SessionRequest {
+        checks,
+        node_checks,
+        ..request
+    }
 }
 
 pub async fn destroy(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -100,7 +125,9 @@ pub async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let text = call.rest_or(messages::MISSING_SESSION)?;
     options::own_datacenter(&call.params, &api.config)?;
     let missing = || HttpError::new(StatusCode::NOT_FOUND, messages::session_not_found(&text));
-    let row = extend(&api, &text, &call.caller).await?.ok_or_else(missing)?;
+    let row = extend(&api, &text, &call.caller)
+        .await?
+        .ok_or_else(missing)?;
     Ok(Reply::json(&sessions_of(&[row]), api.layout(&call.params)))
 }
 
@@ -114,7 +141,13 @@ pub async fn info(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn of_node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let node = call.rest_or(messages::MISSING_NODE_NAME)?;
-    list_of(&api, &call, &options, SessionQuery::Node(NodeName::from(node))).await
+    list_of(
+        &api,
+        &call,
+        &options,
+        SessionQuery::Node(NodeName::from(node)),
+    )
+    .await
 }
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -129,9 +162,16 @@ async fn list_of(
     query: SessionQuery,
 ) -> Result<Reply, HttpError> {
     // Source: recording random/session2.
-    let rows = api.read(query::sessions(query), options).await.map_err(HttpError::with_meta)?;
+    let rows = api
+        .read(query::sessions(query), options)
+        .await
+        .map_err(HttpError::with_meta)?;
     let meta = api.meta(rows.shared(), options);
-    Ok(meta.put(encode(rows.shared(), 0, api.layout(&call.params), || sessions_of(&rows))))
+    Ok(
+        meta.put(encode(rows.shared(), 0, api.layout(&call.params), || {
+            sessions_of(&rows)
+        })),
+    )
 }
 
 fn sessions_of(rows: &[Arc<SessionRow>]) -> Vec<tribune_api::session::Session> {

@@ -34,7 +34,11 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let write = options::write_of_keys(&call, &api.config)?;
     let layout = api.layout(&call.params);
-    let bytes_max = api.config.limits.txn_bytes_max.max(api.config.limits.kv_value_bytes_max);
+    let bytes_max = api
+        .config
+        .limits
+        .txn_bytes_max
+        .max(api.config.limits.kv_value_bytes_max);
     let body = call.body.read(bytes_max, messages::txn_too_large).await?;
     let ops: Vec<wire::TxnOp> = decode(&body, Unknown::Refuse)
         .map_err(|error| HttpError::bad(format!("Failed to parse body: {error}")))?;
@@ -43,7 +47,10 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let plan = TxnOperations::of(ops, &api.config.node.datacenter);
     if !plan.refused.is_empty() {
-        let outcome = TxnOutcome { errors: plan.refused, ..TxnOutcome::default() };
+        let outcome = TxnOutcome {
+            errors: plan.refused,
+            ..TxnOutcome::default()
+        };
         // A refused read did not happen: its headers have the defaults.
         let meta = (!plan.writes).then(wire::QueryMeta::default);
         return Ok(print(&outcome, meta, layout));
@@ -56,7 +63,10 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     let cause = || end_cause(&plan.ops);
     let ending = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
-    let reads_trees = plan.ops.iter().any(|op| matches!(op, TxnOp::Kv(KvOp::GetTree(_))));
+    let reads_trees = plan
+        .ops
+        .iter()
+        .any(|op| matches!(op, TxnOp::Kv(KvOp::GetTree(_))));
     let (handle, transfer) = (api.clone(), call.transfer);
     let run = async move {
         // Reserve the memory first: a refused transaction must not have written anything.
@@ -71,7 +81,11 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         handle.make_answer(&transfer, bytes, work).await
     };
     // A tree may have many rows: even counting their bytes can take long.
-    let reply = if reads_trees { handle.long_work.run(run).await? } else { run.await }?;
+    let reply = if reads_trees {
+        handle.long_work.run(run).await?
+    } else {
+        run.await
+    }?;
     for keys in trees {
         keys.name(&handle).await;
     }
@@ -101,8 +115,13 @@ fn is_denied(body: &[u8]) -> bool {
     struct Errors {
         errors: Option<Vec<wire::TxnError>>,
     }
-    let errors = serde_json::from_slice::<Errors>(body).ok().and_then(|it| it.errors);
-    errors.iter().flatten().any(|error| error.what.starts_with("Permission denied"))
+    let errors = serde_json::from_slice::<Errors>(body)
+        .ok()
+        .and_then(|it| it.errors);
+    errors
+        .iter()
+        .flatten()
+        .any(|error| error.what.starts_with("Permission denied"))
 }
 
 async fn commit(
@@ -112,8 +131,16 @@ async fn commit(
     layout: Layout,
 ) -> Result<Reply, HttpError> {
     let caller = write.caller.clone();
-    let sent = if api.config.security.acl_enabled { ops.clone() } else { Vec::new() };
-    match api.cluster.propose(Command::Txn(TxnCommand { ops }), write).await? {
+    let sent = if api.config.security.acl_enabled {
+        ops.clone()
+    } else {
+        Vec::new()
+    };
+    match api
+        .cluster
+        .propose(Command::Txn(TxnCommand { ops }), write)
+        .await?
+    {
         Outcome::Txn(outcome) => {
             Ok(with_txn_reason(api, &caller, &sent, &outcome, print(&outcome, None, layout)).await)
         }
@@ -128,7 +155,10 @@ async fn read(
     options: &Options,
     layout: Layout,
 ) -> Result<Reply, HttpError> {
-    let read = Read { wait: None, ..options.read.clone() };
+    let read = Read {
+        wait: None,
+        ..options.read.clone()
+    };
     let outcome = api.cluster.read(query::txn(encode_ops(ops)), read).await?;
     let status = api.cluster.status();
     let stale = options.read.consistency == Consistency::Stale;
@@ -151,7 +181,14 @@ fn print(outcome: &TxnOutcome, meta: Option<wire::QueryMeta>, layout: Layout) ->
     let results = (!failed).then_some(ResultsJson(&outcome.results));
     let errors = failed.then(|| outcome.errors.iter().map(error).collect());
     let known_leader = meta.as_ref().map(|meta| meta.known_leader);
-    let mut reply = Reply::json(&AnswerJson { results, errors, meta }, layout);
+    let mut reply = Reply::json(
+        &AnswerJson {
+            results,
+            errors,
+            meta,
+        },
+        layout,
+    );
     if failed {
         reply.status = StatusCode::CONFLICT;
         reply.headers.insert(CONTENT_TYPE, TYPE_JSON_UTF8);

@@ -9,7 +9,10 @@ use tribune_http_server::Reply;
 
 /// Source: transcripts/status/paths.txt.
 pub async fn utilization(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
-    Err(HttpError::new(StatusCode::NOT_FOUND, messages::UTILIZATION_ENTERPRISE))
+    Err(HttpError::new(
+        StatusCode::NOT_FOUND,
+        messages::UTILIZATION_ENTERPRISE,
+    ))
 }
 
 /// The rules for crawlers.

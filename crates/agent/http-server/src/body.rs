@@ -79,7 +79,9 @@ struct State {
 impl RequestBody {
     /// True if it is known to need no memory of the shared budget.
     pub fn is_short(&self) -> bool {
-        let RequestBody::Incoming(incoming) = self else { return true };
+        let RequestBody::Incoming(incoming) = self else {
+            return true;
+        };
         incoming
             .lock()
             .body
@@ -150,8 +152,17 @@ impl IncomingBody {
         budget: Arc<MemoryBudget>,
         transfer: Arc<Transfer>,
     ) -> IncomingBody {
-        let state = State { body, is_at_end: false, awaits_continue, _read: Bytes::new() };
-        IncomingBody { state: Arc::new(Mutex::new(state)), budget, transfer }
+        let state = State {
+            body,
+            is_at_end: false,
+            awaits_continue,
+            _read: Bytes::new(),
+        };
+        IncomingBody {
+            state: Arc::new(Mutex::new(state)),
+            budget,
+            transfer,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -188,7 +199,9 @@ impl IncomingBody {
     ) -> Result<Bytes, BodyError> {
         let announced = self.lock().body.size_hint().exact();
         let announced = announced.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        let whole = announced.map_or(Ok(bytes_max), &check)?.min(BODIES_BYTES_MAX);
+        let whole = announced
+            .map_or(Ok(bytes_max), &check)?
+            .min(BODIES_BYTES_MAX);
         let deadline = Instant::now() + BODY_TIME_MAX;
         let mut reservation = None;
         let mut read = BytesMut::new();
@@ -200,7 +213,9 @@ impl IncomingBody {
             };
             let Some(frame) = next else { break };
             let frame = frame.map_err(|_| BodyError::EndedEarly)?;
-            let Ok(chunk) = frame.into_data() else { continue };
+            let Ok(chunk) = frame.into_data() else {
+                continue;
+            };
             let bytes = check(read.len() + chunk.len())?;
             if read.is_empty() && bytes <= BODY_BYTES_FREE && self.lock().body.is_end_stream() {
                 // With a copy, hyper can use its buffer again, and no queued write holds it.
@@ -217,7 +232,9 @@ impl IncomingBody {
             }
             read.extend_from_slice(&chunk);
         }
-        let Some(reservation) = reservation else { return Ok(read.freeze()) };
+        let Some(reservation) = reservation else {
+            return Ok(read.freeze());
+        };
         reservation.client_is_done();
         let read = held(read, reservation);
         self.lock()._read = read.clone();
@@ -233,7 +250,11 @@ impl IncomingBody {
             let state = self.lock();
             let rest_bytes = state.body.size_hint().exact();
             let is_short = rest_bytes.is_none_or(|bytes| bytes <= UNWANTED_BYTES_MAX);
-            (state.is_at_end || state.body.is_end_stream(), state.awaits_continue, is_short)
+            (
+                state.is_at_end || state.body.is_end_stream(),
+                state.awaits_continue,
+                is_short,
+            )
         };
         if is_at_end || awaits_continue {
             return is_at_end;

@@ -31,20 +31,31 @@ impl Clients {
         per_client_max: usize,
         all: &Arc<Semaphore>,
     ) -> Result<Slot, &'static str> {
-        let of_all = all.clone().try_acquire_owned().map_err(|_| TOO_MANY_IN_ALL)?;
+        let of_all = all
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| TOO_MANY_IN_ALL)?;
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(client).or_default();
         if per_client_max != 0 && *count >= per_client_max {
             return Err(TOO_MANY_CONNECTIONS);
         }
         *count += 1;
-        Ok(Slot { clients: self.clone(), client, _of_all: of_all })
+        Ok(Slot {
+            clients: self.clone(),
+            client,
+            _of_all: of_all,
+        })
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut counts = self.clients.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self
+            .clients
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = counts.get_mut(&self.client) {
             *count = count.saturating_sub(1);
             if *count == 0 {

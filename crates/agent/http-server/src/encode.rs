@@ -42,8 +42,15 @@ pub fn encode_with<B: Into<Bytes>, E>(
         reading = share;
         Ok(bytes)
     })?;
-    let packed = Some(PackedBody { answer: shared.clone(), form: form + 1 });
-    Ok(Reply { packed, reading, ..Reply::encoded(plain) })
+    let packed = Some(PackedBody {
+        answer: shared.clone(),
+        form: form + 1,
+    });
+    Ok(Reply {
+        packed,
+        reading,
+        ..Reply::encoded(plain)
+    })
 }
 
 /// The number under which a shared answer keeps its JSON; the next number is its compressed form.

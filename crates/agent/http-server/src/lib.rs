@@ -5,7 +5,10 @@
 //! limits.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
-#![allow(clippy::manual_async_fn, reason = "a declared `Send` is proved only once: ADR 42")]
+#![allow(
+    clippy::manual_async_fn,
+    reason = "a declared `Send` is proved only once: ADR 42"
+)]
 
 pub mod body;
 pub mod clients;

@@ -47,11 +47,19 @@ impl Listener {
             Listener::Tcp(listener, tls) => {
                 let (stream, client) = listener.accept().await?;
                 let _ = stream.set_nodelay(true);
-                Ok((Either::Left(stream), tls.clone(), tribune_os::net::sockets::canonical(client)))
+                Ok((
+                    Either::Left(stream),
+                    tls.clone(),
+                    tribune_os::net::sockets::canonical(client),
+                ))
             }
             Listener::Unix(listener) => {
                 let (stream, _) = listener.accept().await?;
-                Ok((Either::Right(Either::Right(stream)), None, (Ipv4Addr::LOCALHOST, 0).into()))
+                Ok((
+                    Either::Right(Either::Right(stream)),
+                    None,
+                    (Ipv4Addr::LOCALHOST, 0).into(),
+                ))
             }
         }
     }
@@ -62,12 +70,17 @@ impl Tls {
     /// `idle_time_max`, closes the connection, sends plain HTTP, or fails to finish the handshake.
     pub async fn open(&self, socket: Socket, idle_time_max: Duration) -> Option<Socket> {
         // Only TCP listeners have TLS, so the socket is always a plain TCP connection.
-        let Either::Left(stream) = socket else { return None };
+        let Either::Left(stream) = socket else {
+            return None;
+        };
         // Waiting for the first byte means that a silent client costs no memory for TLS.
         let Ok(Some(first_byte)) = timeout(idle_time_max, peek_byte(&stream)).await else {
             return None;
         };
-        let client = stream.peer_addr().ok().map(tribune_os::net::sockets::canonical);
+        let client = stream
+            .peer_addr()
+            .ok()
+            .map(tribune_os::net::sockets::canonical);
         // An HTTP request begins with a capital letter, as in `GET`. A TLS record never does.
         if first_byte.is_ascii_uppercase() {
             debug!(?client, "a client sent plain HTTP to a port with TLS");
@@ -91,7 +104,9 @@ impl Tls {
 
 /// Answers in plain HTTP, because this client would not understand a TLS alert.
 async fn refuse_plain_http(mut stream: TcpStream) -> io::Result<()> {
-    stream.write_all(b"HTTP/1.0 400 Bad Request\r\n\r\nThis port needs HTTPS, not HTTP.").await?;
+    stream
+        .write_all(b"HTTP/1.0 400 Bad Request\r\n\r\nThis port needs HTTPS, not HTTP.")
+        .await?;
     stream.shutdown().await?;
     // Closing a socket with unread bytes resets the connection, which can discard the answer.
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await?;

@@ -58,7 +58,10 @@ impl Transfer {
 
     /// The same for a client at this port.
     pub fn of(client: SocketAddr) -> Transfer {
-        Transfer { port: client.port(), ..Transfer::new(client.ip()) }
+        Transfer {
+            port: client.port(),
+            ..Transfer::new(client.ip())
+        }
     }
 
     /// The client's address with its port, for the log.
@@ -104,7 +107,11 @@ impl Transfer {
     /// Ready once the client must give up its memory: it is too slow, and others need the memory.
     pub fn poll_gives_way(&self, context: &Context<'_>) -> Poll<()> {
         self.waker.register(context.waker());
-        if self.gives_way.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+        if self.gives_way.load(Ordering::Acquire) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 
     /// The same as a future.
@@ -167,7 +174,11 @@ impl MemoryBudget {
     }
 
     pub fn new(bytes_max: usize) -> Arc<MemoryBudget> {
-        Arc::new(MemoryBudget { bytes_max, state: Mutex::default(), freed: Notify::new() })
+        Arc::new(MemoryBudget {
+            bytes_max,
+            state: Mutex::default(),
+            freed: Notify::new(),
+        })
     }
 
     /// An empty reservation.
@@ -184,7 +195,11 @@ impl MemoryBudget {
             speed: None,
         };
         state.holdings.insert(number, holding);
-        Reservation { budget: self.clone(), transfer: transfer.clone(), number }
+        Reservation {
+            budget: self.clone(),
+            transfer: transfer.clone(),
+            number,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -197,14 +212,19 @@ impl Reservation {
     /// is no memory, or if this client has lost its own.
     #[must_use]
     pub fn grow_to(&mut self, bytes: usize) -> bool {
-        self.budget.lock().grow(self.number, bytes, self.budget.bytes_max)
+        self.budget
+            .lock()
+            .grow(self.number, bytes, self.budget.bytes_max)
     }
 
     /// Grows beyond the budget. False if any other reservation holds a part of it.
     #[must_use]
     pub fn grow_alone_to(&mut self, bytes: usize) -> bool {
         let mut state = self.budget.lock();
-        let own = state.holdings.get(&self.number).map(|holding| holding.bytes);
+        let own = state
+            .holdings
+            .get(&self.number)
+            .map(|holding| holding.bytes);
         own == Some(state.held_bytes) && state.grow(self.number, bytes, usize::MAX)
     }
 
@@ -239,7 +259,9 @@ impl Reservation {
     /// The server has made its answer of `bytes`: now the client determines how long they are in
     /// memory. They count even above the budget, because they exist.
     pub fn server_is_done(&mut self, bytes: usize) {
-        self.budget.lock().replace(self.number, bytes, &self.transfer);
+        self.budget
+            .lock()
+            .replace(self.number, bytes, &self.transfer);
         self.budget.freed.notify_waiters();
     }
 }
@@ -253,7 +275,10 @@ impl Drop for Reservation {
 
 /// A body that keeps its memory until the last reader drops it.
 pub fn held(body: impl AsRef<[u8]> + Send + 'static, memory: impl Send + 'static) -> Bytes {
-    Bytes::from_owner(Held { body, _memory: memory })
+    Bytes::from_owner(Held {
+        body,
+        _memory: memory,
+    })
 }
 
 struct Held<B, M> {
@@ -269,9 +294,13 @@ impl<B: AsRef<[u8]>, M> AsRef<[u8]> for Held<B, M> {
 
 impl State {
     fn grow(&mut self, number: u64, bytes: usize, bytes_max: usize) -> bool {
-        let Some(holding) = self.holdings.get(&number) else { return false };
+        let Some(holding) = self.holdings.get(&number) else {
+            return false;
+        };
         let (client, held) = (holding.client, holding.bytes);
-        let Some(more) = bytes.checked_sub(held).filter(|more| *more > 0) else { return true };
+        let Some(more) = bytes.checked_sub(held).filter(|more| *more > 0) else {
+            return true;
+        };
         loop {
             let client_bytes = self.clients.get(&client).copied().unwrap_or_default();
             let client_is_full =
@@ -281,7 +310,9 @@ impl State {
             }
             // If only this address has too much, take memory from its own connections.
             let among = client_is_full.then_some(client);
-            let Some(slowest) = self.slowest(number, among) else { return false };
+            let Some(slowest) = self.slowest(number, among) else {
+                return false;
+            };
             if let Some(transfer) = self.release(slowest) {
                 transfer.give_way();
             }
@@ -299,7 +330,9 @@ impl State {
     }
 
     fn replace(&mut self, number: u64, bytes: usize, transfer: &Arc<Transfer>) {
-        let Some(holding) = self.holdings.get_mut(&number) else { return };
+        let Some(holding) = self.holdings.get_mut(&number) else {
+            return;
+        };
         let client_bytes = self.clients.entry(holding.client).or_default();
         *client_bytes = (*client_bytes - holding.bytes) + bytes;
         self.held_bytes = (self.held_bytes - holding.bytes) + bytes;

@@ -36,7 +36,10 @@ impl Mux {
     pub fn new<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Mux {
         let patterns: HashMap<_, _> = patterns.into_iter().map(str::to_owned).zip(0..).collect();
         let pattern_bytes_max = patterns.keys().map(String::len).max().unwrap_or_default();
-        Mux { patterns, prefix_bytes_max: pattern_bytes_max * ESCAPE_BYTES }
+        Mux {
+            patterns,
+            prefix_bytes_max: pattern_bytes_max * ESCAPE_BYTES,
+        }
     }
 
     /// Matches an encoded path. The caller has refused malformed escapes.
@@ -49,7 +52,10 @@ impl Mux {
         }
         let route = |end: usize| self.patterns.get(&*decoded_prefix(path, end)?).copied();
         if let Some(route) = route(path.len()) {
-            return Matched::Found { route, rest: Vec::new() };
+            return Matched::Found {
+                route,
+                rest: Vec::new(),
+            };
         }
         // The longest pattern wins. The first slash is skipped, because `/` has no paths below it.
         let bytes = path.as_bytes();
@@ -57,8 +63,14 @@ impl Mux {
             if bytes.get(slash) == Some(&b'/')
                 && let Some(route) = route(slash + 1)
             {
-                let rest = bytes.get(slash + 1..).and_then(decode_percent).unwrap_or_default();
-                return Matched::Found { route, rest: rest.into_owned() };
+                let rest = bytes
+                    .get(slash + 1..)
+                    .and_then(decode_percent)
+                    .unwrap_or_default();
+                return Matched::Found {
+                    route,
+                    rest: rest.into_owned(),
+                };
             }
         }
         match decoded_prefix(path, path.len()) {

@@ -36,7 +36,10 @@ pub async fn serve<T>(
 
 fn run(listener: TcpListener, pages: Pages, shutdown: CancellationToken) -> Task {
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let limits = ServerLimits { header_bytes_max: HEADER_BYTES_MAX, connections };
+    let limits = ServerLimits {
+        header_bytes_max: HEADER_BYTES_MAX,
+        connections,
+    };
     boxed(Server::new(Arc::new(pages), limits, shutdown).run(Listener::Tcp(listener, None)))
 }
 
@@ -55,6 +58,8 @@ impl Service for Pages {
         request: Request<Incoming>,
     ) -> Result<Response<ReplyBody>, HangUp> {
         let reply = self.0(request.uri());
-        Ok(reply.with(CONNECTION, HeaderValue::from_static("close")).into_response())
+        Ok(reply
+            .with(CONNECTION, HeaderValue::from_static("close"))
+            .into_response())
     }
 }

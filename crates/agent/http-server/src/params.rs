@@ -13,7 +13,9 @@ pub struct Params(Vec<(String, String)>);
 impl Params {
     /// Bytes that are not UTF-8 become U+FFFD: no parameter is binary.
     pub fn parse(query: &str) -> Params {
-        let pairs = query.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';'));
+        let pairs = query
+            .split('&')
+            .filter(|pair| !pair.is_empty() && !pair.contains(';'));
         let decoded = pairs.filter_map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             Some((decode_plus(name)?, decode_plus(value)?))
@@ -40,7 +42,9 @@ impl Params {
     /// A script that appends `?token=` to a URL with parameters makes it a part of the last one:
     /// of its name, if that has no value and the `=` is escaped.
     pub fn misplaced_token(&self) -> Option<&str> {
-        self.0.iter().find_map(|(name, value)| split_at_token(value).1.or(split_at_token(name).1))
+        self.0
+            .iter()
+            .find_map(|(name, value)| split_at_token(value).1.or(split_at_token(name).1))
     }
 
     /// True if `name` is present, with or without a value.
@@ -58,7 +62,9 @@ impl Params {
     /// True for a value such as `false` or `0`.
     pub fn is_off(&self, name: &str) -> bool {
         let value = self.get(name);
-        ["false", "f", "0", "no", "off"].iter().any(|off| value.eq_ignore_ascii_case(off))
+        ["false", "f", "0", "no", "off"]
+            .iter()
+            .any(|off| value.eq_ignore_ascii_case(off))
     }
 
     pub fn remove(&mut self, name: &str) {
@@ -68,7 +74,10 @@ impl Params {
     /// The first value of `name`, if it is present.
     #[inline]
     pub fn find(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.0
+            .iter()
+            .find(|(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
@@ -76,13 +85,19 @@ impl Params {
     }
 
     pub fn all<'a>(&'a self, name: &'static str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.0
+            .iter()
+            .filter(move |(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// The query string Go would write: sorted by name, escaped. It has no token.
     pub fn encode(&self) -> String {
-        let mut pairs: Vec<_> =
-            self.0.iter().filter(|(name, _)| !name.to_lowercase().contains("token")).collect();
+        let mut pairs: Vec<_> = self
+            .0
+            .iter()
+            .filter(|(name, _)| !name.to_lowercase().contains("token"))
+            .collect();
         pairs.order_by(|one, other| one.0.cmp(&other.0));
         let texts: Vec<_> = pairs
             .iter()
@@ -96,17 +111,24 @@ fn split_at_token(value: &str) -> (&str, Option<&str>) {
     const NAME: &str = "token=";
     let split = value.match_indices('?').find_map(|(at, _)| {
         let (name, token) = value.get(at + 1..)?.split_at_checked(NAME.len())?;
-        name.eq_ignore_ascii_case(NAME).then_some((value.get(..at)?, Some(token)))
+        name.eq_ignore_ascii_case(NAME)
+            .then_some((value.get(..at)?, Some(token)))
     });
     split.unwrap_or((value, None))
 }
 
 /// The characters that Go escapes in a query.
-const ESCAPED: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~')
+    .remove(b' ');
 
 fn escape(text: &str) -> String {
-    percent_encode(text.as_bytes(), ESCAPED).to_string().replace(' ', "+")
+    percent_encode(text.as_bytes(), ESCAPED)
+        .to_string()
+        .replace(' ', "+")
 }
 
 /// The target of a request for the log, without secrets: tokens are in the query or, by an old API,
@@ -169,7 +191,9 @@ pub fn decode_percent(text: &[u8]) -> Option<Cow<'_, [u8]>> {
 }
 
 fn hex(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
+    char::from(digit)
+        .to_digit(16)
+        .and_then(|value| u8::try_from(value).ok())
 }
 
 /// False if the path has control characters, which would end up in logs and terminals. Bytes that

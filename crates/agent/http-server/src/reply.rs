@@ -91,7 +91,10 @@ pub type ReplyBody = Either<Full<Bytes>, UnsyncBoxBody<Bytes, io::Error>>;
 impl Reply {
     /// A status and nothing else.
     pub fn status(status: StatusCode) -> Reply {
-        Reply { status, ..Reply::default() }
+        Reply {
+            status,
+            ..Reply::default()
+        }
     }
 
     /// Success without a body. Consul sends a Content-Type anyway.
@@ -105,7 +108,12 @@ impl Reply {
         // Enough capacity for most answers, so that the map does not grow.
         let mut headers = HeaderMap::with_capacity(HEADERS_USUAL);
         headers.insert(CONTENT_TYPE, content_type);
-        Reply { status, headers, body, ..Reply::default() }
+        Reply {
+            status,
+            headers,
+            body,
+            ..Reply::default()
+        }
     }
 
     /// Success with a streamed body, which is not compressed.
@@ -123,7 +131,10 @@ impl Reply {
     ) -> Reply {
         let reply = Reply::bytes(StatusCode::OK, content_type, Bytes::new());
         let frames = parts.map(|part| part.map(Frame::data));
-        Reply { stream: Some(StreamBody::new(frames).boxed_unsync()), ..reply }
+        Reply {
+            stream: Some(StreamBody::new(frames).boxed_unsync()),
+            ..reply
+        }
     }
 
     pub fn text(status: StatusCode, text: impl Into<String>) -> Reply {
@@ -137,8 +148,16 @@ impl Reply {
     /// The answer to most writes. It has few headers, and small blocks are quick to allocate.
     pub fn flag(value: bool, layout: Layout) -> Reply {
         let text = if value { "true\n" } else { "false\n" };
-        let text = if layout == Layout::Pretty { text } else { text.trim_end() };
-        Reply { body: text.into(), ..Reply::default() }.with(CONTENT_TYPE, TYPE_JSON)
+        let text = if layout == Layout::Pretty {
+            text
+        } else {
+            text.trim_end()
+        };
+        Reply {
+            body: text.into(),
+            ..Reply::default()
+        }
+        .with(CONTENT_TYPE, TYPE_JSON)
     }
 
     /// JSON that is already encoded.
@@ -164,16 +183,20 @@ impl Reply {
     /// Compresses a long body.
     #[must_use]
     pub fn gzipped(mut self) -> Reply {
-        self.headers.insert(VARY, HeaderValue::from_static("Accept-Encoding"));
+        self.headers
+            .insert(VARY, HeaderValue::from_static("Accept-Encoding"));
         if self.body.len() < GZIP_BYTES_MIN || self.headers.contains_key(CONTENT_ENCODING) {
             return self;
         }
         let packed = match &self.packed {
-            Some(kept) => kept.answer.encoded(kept.form, |_| gzip(&self.body).unwrap_or_default()),
+            Some(kept) => kept
+                .answer
+                .encoded(kept.form, |_| gzip(&self.body).unwrap_or_default()),
             None => gzip(&self.body).unwrap_or_default(),
         };
         if !packed.is_empty() {
-            self.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+            self.headers
+                .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
             self.body = packed;
         }
         self
@@ -198,7 +221,10 @@ impl Reply {
             None if bytes <= SHARED_BYTES_FREE && !self.body.is_unique() => return true,
             None => {
                 let mut reservation = budget.reservation(transfer);
-                if !reservation.grow_to_within(bytes, ANSWER_ROOM_TIME_MAX).await {
+                if !reservation
+                    .grow_to_within(bytes, ANSWER_ROOM_TIME_MAX)
+                    .await
+                {
                     return false;
                 }
                 reservation
@@ -233,7 +259,9 @@ impl Drop for Reading {
 
 /// A body that keeps its reserved memory until its last reader drops it.
 pub fn shared(body: Bytes, reservation: Option<Reservation>) -> (Bytes, Option<Reading>) {
-    let Some(mut reservation) = reservation else { return (body, None) };
+    let Some(mut reservation) = reservation else {
+        return (body, None);
+    };
     reservation.server_is_done(body.len());
     let memory = Arc::new(reservation);
     (held(body, memory.clone()), Some(Reading(memory)))
@@ -248,14 +276,16 @@ pub fn gzip(body: &[u8]) -> io::Result<Bytes> {
 /// True if an Accept-Encoding header allows gzip.
 pub fn accepts_gzip(headers: &HeaderMap) -> bool {
     let values = headers.get_all(hyper::header::ACCEPT_ENCODING);
-    values.iter().filter_map(|value| value.to_str().ok()).flat_map(|text| text.split(',')).any(
-        |coding| {
+    values
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|text| text.split(','))
+        .any(|coding| {
             let (name, parameters) = coding.split_once(';').unwrap_or((coding, ""));
             let refused = parameters
                 .trim()
                 .strip_prefix("q=")
                 .is_some_and(|quality| quality.parse::<f32>().is_ok_and(|quality| quality <= 0.0));
             name.trim().eq_ignore_ascii_case("gzip") && !refused
-        },
-    )
+        })
 }

@@ -118,10 +118,23 @@ impl<S> ClientStream<S> {
             return Poll::Ready(());
         }
         let has_begun = !self.transfer.is_in_request();
-        let time = if has_begun { HALF_CLOSE_PART_TIME_MAX } else { HALF_CLOSE_HEAD_TIME_MAX };
-        ready!(self.half_close.get_or_insert_with(|| Box::pin(sleep(time))).as_mut().poll(context));
+        let time = if has_begun {
+            HALF_CLOSE_PART_TIME_MAX
+        } else {
+            HALF_CLOSE_HEAD_TIME_MAX
+        };
+        ready!(
+            self.half_close
+                .get_or_insert_with(|| Box::pin(sleep(time)))
+                .as_mut()
+                .poll(context)
+        );
         // A client that is slow to read has its own limit.
-        if self.stall.is_some() { Poll::Pending } else { Poll::Ready(()) }
+        if self.stall.is_some() {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
     }
 
     /// Moves pending bytes into the buffer, as many as fit.
@@ -144,7 +157,9 @@ impl<S> ClientStream<S> {
                 // hyper reads again only if it is woken.
                 context.waker().wake_by_ref();
             }
-            self.stall.iter_mut().for_each(|stall| stall.taken_bytes += bytes);
+            self.stall
+                .iter_mut()
+                .for_each(|stall| stall.taken_bytes += bytes);
         }
         polled
     }
@@ -152,7 +167,10 @@ impl<S> ClientStream<S> {
     /// Ready with an error once the client has read too little for too long, or too slowly while
     /// others need the memory of its answer.
     fn poll_overdue(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        let new = || Stall { timer: Box::pin(sleep(WRITE_STALL_MAX)), taken_bytes: 0 };
+        let new = || Stall {
+            timer: Box::pin(sleep(WRITE_STALL_MAX)),
+            taken_bytes: 0,
+        };
         let stall = self.stall.get_or_insert_with(new);
         while stall.timer.as_mut().poll(context).is_ready() {
             if stall.taken_bytes < WRITE_BYTES_MIN {
@@ -167,7 +185,13 @@ impl<S> ClientStream<S> {
 
 impl Heads {
     pub fn new(budget: Arc<MemoryBudget>, bytes_max: usize) -> Heads {
-        Heads { budget, bytes_max, bytes: 0, requests: 0, reservation: None }
+        Heads {
+            budget,
+            bytes_max,
+            bytes: 0,
+            requests: 0,
+            reservation: None,
+        }
     }
 
     /// Counts bytes that have arrived, and reserves memory if they belong to a long head.
@@ -214,9 +238,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientStream<S> {
                 self.poll_half_close(context).map(Ok)
             }
             Poll::Ready(Ok(())) => Poll::Ready(self.take(buffer, before)),
-            Poll::Pending if self.heads.reservation.is_some() => {
-                self.transfer.poll_gives_way(context).map(|()| Err(too_slow()))
-            }
+            Poll::Pending if self.heads.reservation.is_some() => self
+                .transfer
+                .poll_gives_way(context)
+                .map(|()| Err(too_slow())),
             polled => polled,
         }
     }

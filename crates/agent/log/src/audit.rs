@@ -65,14 +65,22 @@ impl AuditLog {
         let mut sinks = Vec::new();
         for config in config.sinks.iter().cloned() {
             let (queue, has_lines, written) = Default::default();
-            let sink = Arc::new(Sink { config, queue, has_lines, written });
+            let sink = Arc::new(Sink {
+                config,
+                queue,
+                has_lines,
+                written,
+            });
             let failed = |why| format!("cannot open the audit log {:?}: {why}", sink.config.path);
             let mut file = Some(sink.open().map_err(failed)?);
             sink.write(&mut file);
             sinks.push(sink.clone());
             spawn_thread("audit", move || sink.run(file))?;
         }
-        Ok(AuditLog { sinks, has_reads: config.has_reads })
+        Ok(AuditLog {
+            sinks,
+            has_reads: config.has_reads,
+        })
     }
 
     pub fn is_on(&self) -> bool {
@@ -81,10 +89,13 @@ impl AuditLog {
 
     /// True if no request may begin that needs a line.
     pub fn refuses(&self) -> bool {
-        self.sinks.iter().filter(|sink| sink.config.is_enforced).any(|sink| {
-            let queue = sink.queue();
-            queue.is_failing || queue.bytes > BACKLOG_BYTES_MAX
-        })
+        self.sinks
+            .iter()
+            .filter(|sink| sink.config.is_enforced)
+            .any(|sink| {
+                let queue = sink.queue();
+                queue.is_failing || queue.bytes > BACKLOG_BYTES_MAX
+            })
     }
 
     /// Queues a line. It never waits for a disk.
@@ -122,17 +133,36 @@ impl Sink {
     }
 
     fn open(&self) -> io::Result<LogFile> {
-        let AuditSink { rotate_duration: after, rotate_bytes: bytes_max, mode, .. } = self.config;
-        let rotation = Rotation { after, bytes_max, kept: self.config.rotate_files_max, mode };
+        let AuditSink {
+            rotate_duration: after,
+            rotate_bytes: bytes_max,
+            mode,
+            ..
+        } = self.config;
+        let rotation = Rotation {
+            after,
+            bytes_max,
+            kept: self.config.rotate_files_max,
+            mode,
+        };
         LogFile::open(&self.config.path, rotation, Moment::now())
     }
 
     async fn await_written(&self) {
-        let Some(added) = Some(self.queue()).filter(|it| !it.is_stuck).map(|it| it.added) else {
+        let Some(added) = Some(self.queue())
+            .filter(|it| !it.is_stuck)
+            .map(|it| it.added)
+        else {
             return;
         };
         let mut written = self.written.subscribe();
-        if timeout(WRITE_TIME_MAX, written.wait_for(|written| *written >= added)).await.is_err() {
+        if timeout(
+            WRITE_TIME_MAX,
+            written.wait_for(|written| *written >= added),
+        )
+        .await
+        .is_err()
+        {
             self.report(Err(io::Error::other("the disk does not answer")), false);
         }
     }
@@ -140,7 +170,10 @@ impl Sink {
     fn run(&self, mut file: Option<LogFile>) {
         loop {
             let has_no_work = |queue: &mut Queue| queue.lines.is_empty() || queue.is_stuck;
-            drop(self.has_lines.wait_timeout_while(self.queue(), RETRY_INTERVAL, has_no_work));
+            drop(
+                self.has_lines
+                    .wait_timeout_while(self.queue(), RETRY_INTERVAL, has_no_work),
+            );
             self.write(&mut file);
         }
     }
@@ -149,21 +182,29 @@ impl Sink {
     /// deleted it to make room.
     fn write(&self, file: &mut Option<LogFile>) {
         let mut has_written = false;
-        let written = file.take().map_or_else(|| self.open(), Ok).and_then(|mut open| {
-            let is_reserved = open.reserve(RESERVED_BYTES);
-            if is_reserved.as_ref().is_err_and(|why| why.kind() == io::ErrorKind::NotFound) {
-                open = self.open()?;
-            }
-            let waiting = self.queue().lines.clone();
-            for line in waiting {
-                open.write(&line, Moment::now())?;
-                let mut queue = self.queue();
-                queue.bytes -= queue.lines.pop_front().map_or(0, |line| line.len());
-                self.written.send_modify(|written| *written += 1);
-            }
-            has_written = true;
-            is_reserved.or_else(|_| open.reserve(RESERVED_BYTES)).map(|()| open)
-        });
+        let written = file
+            .take()
+            .map_or_else(|| self.open(), Ok)
+            .and_then(|mut open| {
+                let is_reserved = open.reserve(RESERVED_BYTES);
+                if is_reserved
+                    .as_ref()
+                    .is_err_and(|why| why.kind() == io::ErrorKind::NotFound)
+                {
+                    open = self.open()?;
+                }
+                let waiting = self.queue().lines.clone();
+                for line in waiting {
+                    open.write(&line, Moment::now())?;
+                    let mut queue = self.queue();
+                    queue.bytes -= queue.lines.pop_front().map_or(0, |line| line.len());
+                    self.written.send_modify(|written| *written += 1);
+                }
+                has_written = true;
+                is_reserved
+                    .or_else(|_| open.reserve(RESERVED_BYTES))
+                    .map(|()| open)
+            });
         self.report(written.map(|open| *file = Some(open)), has_written);
     }
 
@@ -174,8 +215,11 @@ impl Sink {
         let was_failing = std::mem::replace(&mut queue.is_failing, result.is_err());
         match result {
             Err(error) if !was_failing => {
-                let effect =
-                    if self.config.is_enforced { "are refused" } else { "may go unrecorded" };
+                let effect = if self.config.is_enforced {
+                    "are refused"
+                } else {
+                    "may go unrecorded"
+                };
                 tracing::error!(
                     %path, %error,
                     "cannot write the audit log, so requests {effect}: check its disk"

@@ -45,7 +45,10 @@ pub(super) struct Moment {
 
 impl Moment {
     pub fn now() -> Moment {
-        Moment { wall_ms: now_ms(), since_boot: since_boot() }
+        Moment {
+            wall_ms: now_ms(),
+            since_boot: since_boot(),
+        }
     }
 }
 
@@ -155,7 +158,10 @@ impl LogFile {
             stamp += 1;
         };
         // This frees the room that was reserved.
-        let _ = self.file.metadata().and_then(|found| self.file.set_len(found.len()));
+        let _ = self
+            .file
+            .metadata()
+            .and_then(|found| self.file.set_len(found.len()));
         fs::rename(&self.path, aside)?;
         (self.file, self.bytes) = open(&self.path, self.rotation.mode)?;
         self.prune()
@@ -168,7 +174,10 @@ impl LogFile {
         }
         let aside = self.rotated_files()?;
         let surplus = aside.len().saturating_sub(kept);
-        aside.iter().take(surplus).try_for_each(|(_, path)| fs::remove_file(path))
+        aside
+            .iter()
+            .take(surplus)
+            .try_for_each(|(_, path)| fs::remove_file(path))
     }
 
     /// The rotated files with the times in their names, the oldest first.
@@ -194,7 +203,11 @@ impl LogFile {
 
 fn open(path: &Path, mode: u32) -> io::Result<(File, u64)> {
     use std::os::unix::fs::OpenOptionsExt as _;
-    let file = OpenOptions::new().create(true).append(true).mode(mode).open(path)?;
+    let file = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .mode(mode)
+        .open(path)?;
     let bytes = file.metadata()?.len();
     Ok((file, bytes))
 }
@@ -203,8 +216,10 @@ fn open(path: &Path, mode: u32) -> io::Result<(File, u64)> {
 /// systemd, and for the pipe of another user.
 fn standard_stream(path: &Path) -> Option<File> {
     let target = path.metadata().ok().filter(|_| path.is_symlink())?;
-    let streams =
-        [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
+    let streams = [
+        io::stdout().as_fd().try_clone_to_owned(),
+        io::stderr().as_fd().try_clone_to_owned(),
+    ];
     streams.into_iter().flatten().map(File::from).find(|file| {
         file.metadata()
             .is_ok_and(|found| (found.dev(), found.ino()) == (target.dev(), target.ino()))
@@ -214,16 +229,36 @@ fn standard_stream(path: &Path) -> Option<File> {
 /// The file that `log_file` means: `consul.log` in a folder, and `.log` if there is no ending.
 pub fn of_agent(path: &Path) -> PathBuf {
     let is_folder = path.to_string_lossy().ends_with('/') || path.is_dir();
-    let path = if is_folder { path.join("consul") } else { path.to_owned() };
-    if path.extension().is_some() { path } else { path.with_extension("log") }
+    let path = if is_folder {
+        path.join("consul")
+    } else {
+        path.to_owned()
+    };
+    if path.extension().is_some() {
+        path
+    } else {
+        path.with_extension("log")
+    }
 }
 
 /// The folder, the name without its ending, and the ending.
 fn parts(path: &Path) -> (PathBuf, String, String) {
-    let folder = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-    let ending = path.extension().map(|extension| format!(".{}", extension.display()));
-    (folder.unwrap_or(Path::new(".")).to_owned(), stem, ending.unwrap_or_default())
+    let folder = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
+    let stem = path
+        .file_stem()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned();
+    let ending = path
+        .extension()
+        .map(|extension| format!(".{}", extension.display()));
+    (
+        folder.unwrap_or(Path::new(".")).to_owned(),
+        stem,
+        ending.unwrap_or_default(),
+    )
 }
 
 #[cfg(test)]
@@ -257,11 +292,19 @@ mod tests {
     }
 
     fn at(time_ms: u64) -> Moment {
-        Moment { wall_ms: time_ms, since_boot: Duration::from_millis(time_ms) }
+        Moment {
+            wall_ms: time_ms,
+            since_boot: Duration::from_millis(time_ms),
+        }
     }
 
     fn rotation(seconds: u64, bytes_max: u64, kept: i64) -> Rotation {
-        Rotation { after: Duration::from_secs(seconds), bytes_max, kept, mode: 0o640 }
+        Rotation {
+            after: Duration::from_secs(seconds),
+            bytes_max,
+            kept,
+            mode: 0o640,
+        }
     }
 
     #[test]
@@ -272,7 +315,10 @@ mod tests {
         for line in [b"12345\n", b"abcde\n", b"fghij\n"] {
             log.write(line, at(2000)).unwrap();
         }
-        assert_eq!(folder.names(), ["agent-2000000000.log", "agent-2000000001.log", "agent.log"]);
+        assert_eq!(
+            folder.names(),
+            ["agent-2000000000.log", "agent-2000000001.log", "agent.log"]
+        );
         assert_eq!(fs::read(&path).unwrap(), b"fghij\n");
     }
 
@@ -280,14 +326,21 @@ mod tests {
     fn a_file_that_is_old_is_put_aside_and_only_the_newest_are_kept() {
         let folder = Folder::new("age");
         let began = 1_000_000_000_000;
-        let mut log =
-            LogFile::open(&of_agent(&folder.0.join("x")), rotation(10, 0, 2), at(began)).unwrap();
+        let mut log = LogFile::open(
+            &of_agent(&folder.0.join("x")),
+            rotation(10, 0, 2),
+            at(began),
+        )
+        .unwrap();
         fs::write(folder.0.join("x-20240101.log"), "a copy of the user").unwrap();
         for second in 1..=45 {
             log.write(b"l\n", at(began + second * 1000)).unwrap();
         }
         let newest = ["x-1000000030000000000.log", "x-1000000040000000000.log"];
-        assert_eq!(folder.names(), [newest[0], newest[1], "x-20240101.log", "x.log"]);
+        assert_eq!(
+            folder.names(),
+            [newest[0], newest[1], "x-20240101.log", "x.log"]
+        );
     }
 
     #[test]
@@ -303,11 +356,17 @@ mod tests {
             ("d", 21, began_ms + year_ms),
             ("e", 30, began_ms),
         ] {
-            let now = Moment { wall_ms, since_boot: Duration::from_secs(second) };
+            let now = Moment {
+                wall_ms,
+                since_boot: Duration::from_secs(second),
+            };
             log.write(line.as_bytes(), now).unwrap();
         }
         let read = |name: &String| fs::read_to_string(folder.0.join(name)).unwrap();
-        assert_eq!(folder.names().iter().map(read).collect::<Vec<_>>(), ["b", "cd", "e"]);
+        assert_eq!(
+            folder.names().iter().map(read).collect::<Vec<_>>(),
+            ["b", "cd", "e"]
+        );
     }
 
     #[test]
@@ -326,7 +385,10 @@ mod tests {
         let folder = Folder::new("again");
         let path = folder.0.join("a.txt");
         for line in [b"1\n", b"2\n"] {
-            LogFile::open(&path, rotation(0, 0, 0), at(0)).unwrap().write(line, at(0)).unwrap();
+            LogFile::open(&path, rotation(0, 0, 0), at(0))
+                .unwrap()
+                .write(line, at(0))
+                .unwrap();
         }
         assert_eq!(fs::read(&path).unwrap(), b"1\n2\n");
     }

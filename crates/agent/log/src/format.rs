@@ -30,7 +30,11 @@ pub(super) struct Line {
 impl Line {
     pub fn new(event: &Event<'_>) -> Line {
         let metadata = event.metadata();
-        let mut line = Line::of(*metadata.level(), module_name(metadata.target()), String::new());
+        let mut line = Line::of(
+            *metadata.level(),
+            module_name(metadata.target()),
+            String::new(),
+        );
         event.record(&mut line);
         line
     }
@@ -38,7 +42,15 @@ impl Line {
     /// A line without fields.
     pub fn of(level: Level, module: String, message: String) -> Line {
         let (fields, text, json) = Default::default();
-        Line { level, unix_ms: now_ms(), module, message, fields, text, json }
+        Line {
+            level,
+            unix_ms: now_ms(),
+            module,
+            message,
+            fields,
+            text,
+            json,
+        }
     }
 
     /// A line about lines that are missing before it.
@@ -124,7 +136,9 @@ pub(super) fn now_ms() -> u64 {
 
 /// RFC 3339 with milliseconds.
 fn utc(unix_ms: u64) -> String {
-    let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    let time = i64::try_from(unix_ms)
+        .ok()
+        .and_then(|ms| Timestamp::from_millisecond(ms).ok());
     format!("{:.3}", time.unwrap_or_default())
 }
 
@@ -173,12 +187,19 @@ mod tests {
 
     fn line(message: &str, fields: Vec<(&'static str, Value)>) -> Line {
         let line = Line::of(Level::INFO, "agent".into(), message.into());
-        Line { unix_ms: 1_795_424_523_004, fields, ..line }
+        Line {
+            unix_ms: 1_795_424_523_004,
+            fields,
+            ..line
+        }
     }
 
     #[test]
     fn a_line_has_the_form_that_readers_of_consuls_logs_know() {
-        let line = line("started", vec![("a", 1.into()), ("b", "x y".into()), ("c", "z".into())]);
+        let line = line(
+            "started",
+            vec![("a", 1.into()), ("b", "x y".into()), ("c", "z".into())],
+        );
         assert_eq!(
             line.bytes(false),
             "2026-11-23T09:02:03.004Z [INFO]  agent: started: a=1 b=\"x y\" c=z\n"
@@ -186,7 +207,10 @@ mod tests {
         let json: Value = serde_json::from_slice(&line.bytes(true)).unwrap();
         assert_eq!(json["@level"], "info");
         assert_eq!(json["@timestamp"], "2026-11-23T09:02:03.004Z");
-        assert_eq!((&json["@message"], &json["b"]), (&"started".into(), &"x y".into()));
+        assert_eq!(
+            (&json["@message"], &json["b"]),
+            (&"started".into(), &"x y".into())
+        );
     }
 
     #[test]

@@ -68,13 +68,20 @@ static INSTALLED: OnceLock<Log> = OnceLock::new();
 /// # Errors
 /// If syslog is on, and has no such facility.
 pub fn check_syslog_facility(config: &LogConfig) -> Result<(), Failure> {
-    let number = config.syslog.then(|| syslog::facility_number(&config.syslog_facility));
-    number.transpose().map(drop).map_err(|why| format!("syslog_facility: {why}").into())
+    let number = config
+        .syslog
+        .then(|| syslog::facility_number(&config.syslog_facility));
+    number
+        .transpose()
+        .map(drop)
+        .map_err(|why| format!("syslog_facility: {why}").into())
 }
 
 /// Why syslog cannot be used on this machine, if it is on.
 pub fn syslog_failure(config: &LogConfig) -> Option<String> {
-    let opened = config.syslog.then(|| syslog::Syslog::open(&config.syslog_facility))?;
+    let opened = config
+        .syslog
+        .then(|| syslog::Syslog::open(&config.syslog_facility))?;
     opened.err().map(|why| format!("syslog: {why}"))
 }
 
@@ -106,9 +113,16 @@ impl Log {
     /// # Errors
     /// As [`Log::install`].
     pub fn open(config: &LogConfig) -> Result<Log, Failure> {
-        let readers = Readers { level: level(config.level), listeners: Vec::new() };
+        let readers = Readers {
+            level: level(config.level),
+            listeners: Vec::new(),
+        };
         let writer = Writer::start(Sinks::open(config)?);
-        let shared = Shared { json: config.json, writer, readers: RwLock::new(readers) };
+        let shared = Shared {
+            json: config.json,
+            writer,
+            readers: RwLock::new(readers),
+        };
         Ok(Log(Arc::new(shared)))
     }
 
@@ -125,7 +139,11 @@ impl Log {
             let has_room = readers.listeners.len() < LISTENERS_MAX;
             has_room.then(|| readers.listeners.push(listener.clone()))
         })?;
-        Some(Listening { log: self.clone(), listener, lines })
+        Some(Listening {
+            log: self.clone(),
+            listener,
+            lines,
+        })
     }
 
     /// Waits until all earlier lines are written, but no longer than `FLUSH_TIME_MAX`.
@@ -136,7 +154,11 @@ impl Log {
     /// The most detailed level of all readers.
     fn level_max(&self) -> Level {
         let readers = self.readers();
-        readers.listeners.iter().map(|listener| listener.level).fold(readers.level, Level::max)
+        readers
+            .listeners
+            .iter()
+            .map(|listener| listener.level)
+            .fold(readers.level, Level::max)
     }
 
     fn write(&self, line: &Line) {
@@ -144,15 +166,25 @@ impl Log {
         if line.level <= readers.level {
             self.0.writer.send(line, self.0.json);
         }
-        readers.listeners.iter().for_each(|listener| listener.send(line));
+        readers
+            .listeners
+            .iter()
+            .for_each(|listener| listener.send(line));
     }
 
     fn readers(&self) -> RwLockReadGuard<'_, Readers> {
-        self.0.readers.read().unwrap_or_else(PoisonError::into_inner)
+        self.0
+            .readers
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Readers) -> T) -> T {
-        let mut readers = self.0.readers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut readers = self
+            .0
+            .readers
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
         let changed = change(&mut readers);
         drop(readers);
         // Each callsite caches whether its events are enabled.
@@ -164,7 +196,9 @@ impl Log {
 impl Drop for Listening {
     fn drop(&mut self) {
         self.log.change(|readers| {
-            readers.listeners.retain(|other| !Arc::ptr_eq(other, &self.listener))
+            readers
+                .listeners
+                .retain(|other| !Arc::ptr_eq(other, &self.listener))
         });
     }
 }

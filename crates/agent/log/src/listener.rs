@@ -22,13 +22,23 @@ pub(super) struct Listener {
 impl Listener {
     pub fn new(level: Level, json: bool) -> (Listener, mpsc::Receiver<Bytes>) {
         let (queue, lines) = mpsc::channel(QUEUE_LINES_MAX);
-        (Listener { level, json, queue, dropped: Dropped::default() }, lines)
+        (
+            Listener {
+                level,
+                json,
+                queue,
+                dropped: Dropped::default(),
+            },
+            lines,
+        )
     }
 
     /// Sends the line if the reader's level includes it.
     pub fn send(&self, line: &Line) {
         if line.level <= self.level {
-            self.dropped.send(line, |line| self.queue.try_send(line.bytes(self.json)).is_ok());
+            self.dropped.send(line, |line| {
+                self.queue.try_send(line.bytes(self.json)).is_ok()
+            });
         }
     }
 }
@@ -71,7 +81,10 @@ mod tests {
             read.push(String::from_utf8(line.to_vec()).unwrap());
         }
         assert_eq!(read.len(), QUEUE_LINES_MAX);
-        assert!(read[QUEUE_LINES_MAX - 2].contains("dropped_count=7"), "{read:?}");
+        assert!(
+            read[QUEUE_LINES_MAX - 2].contains("dropped_count=7"),
+            "{read:?}"
+        );
         assert!(read[QUEUE_LINES_MAX - 1].ends_with("last\n"));
     }
 

@@ -6,7 +6,8 @@
 pub(crate) fn module_name(target: &str) -> String {
     let path = target.strip_prefix("tribune_").unwrap_or(target);
     let is_within = |prefix: &str| {
-        path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+        path.strip_prefix(prefix)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
     };
     if let Some((_, name)) = FIXED_NAMES.iter().find(|(prefix, _)| is_within(prefix)) {
         return format!("agent.{name}");

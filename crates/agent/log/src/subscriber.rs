@@ -12,14 +12,22 @@ use super::format::Line;
 impl Subscriber for Log {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         // tracing calls this again whenever a level changes.
-        if self.enabled(metadata) { Interest::always() } else { Interest::never() }
+        if self.enabled(metadata) {
+            Interest::always()
+        } else {
+            Interest::never()
+        }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let most = self.level_max();
         // Details of libraries appear at the level TRACE only.
         let is_ours = metadata.target().starts_with("tribune");
-        let most = if is_ours || most == Level::TRACE { most } else { most.min(Level::WARN) };
+        let most = if is_ours || most == Level::TRACE {
+            most
+        } else {
+            most.min(Level::WARN)
+        };
         !metadata.is_span() && *metadata.level() <= most
     }
 

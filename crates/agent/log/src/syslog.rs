@@ -49,7 +49,11 @@ impl Syslog {
     fn open_at(sockets: Vec<PathBuf>, facility: &str) -> Result<Syslog, SyslogError> {
         let facility = facility_number(facility)?;
         let connection = Some(Connection::open(&sockets).ok_or(SyslogError::NoDaemon)?);
-        Ok(Syslog { facility, sockets, connection })
+        Ok(Syslog {
+            facility,
+            sockets,
+            connection,
+        })
     }
 
     /// Sends a line. A daemon that was started again gets it too; without one it is lost.
@@ -64,7 +68,9 @@ impl Syslog {
 }
 
 pub(super) fn facility_number(name: &str) -> Result<usize, SyslogError> {
-    let number = FACILITIES.iter().position(|known| known.eq_ignore_ascii_case(name));
+    let number = FACILITIES
+        .iter()
+        .position(|known| known.eq_ignore_ascii_case(name));
     number.ok_or_else(|| SyslogError::Facility(name.to_owned()))
 }
 
@@ -113,7 +119,11 @@ fn packet(facility: usize, level: Level, text: &str) -> String {
         Level::INFO => 6,
         _ => 7,
     };
-    format!("<{}>{TAG}[{}]: {text}", facility * 8 + severity, std::process::id())
+    format!(
+        "<{}>{TAG}[{}]: {text}",
+        facility * 8 + severity,
+        std::process::id()
+    )
 }
 
 #[cfg(test)]
@@ -127,13 +137,21 @@ mod tests {
     #[test]
     fn a_packet_names_facility_severity_and_process() {
         let id = std::process::id();
-        assert_eq!(packet(16, Level::ERROR, "x"), format!("<131>consul[{id}]: x"));
+        assert_eq!(
+            packet(16, Level::ERROR, "x"),
+            format!("<131>consul[{id}]: x")
+        );
         assert_eq!(packet(3, Level::DEBUG, "x"), format!("<31>consul[{id}]: x"));
     }
 
     #[test]
     fn an_unknown_facility_is_refused() {
-        assert!(Syslog::open("LOCAL8").unwrap_err().to_string().contains("LOCAL8"));
+        assert!(
+            Syslog::open("LOCAL8")
+                .unwrap_err()
+                .to_string()
+                .contains("LOCAL8")
+        );
     }
 
     #[test]
@@ -143,7 +161,10 @@ mod tests {
         let path = folder.join("log");
         let sockets = vec![folder.join("nosuch"), path.clone()];
         assert!(
-            Syslog::open_at(sockets.clone(), "USER").unwrap_err().to_string().contains("no daemon")
+            Syslog::open_at(sockets.clone(), "USER")
+                .unwrap_err()
+                .to_string()
+                .contains("no daemon")
         );
         let start = || {
             let _ = std::fs::remove_file(&path);
@@ -151,7 +172,9 @@ mod tests {
         };
         let read = |daemon: &UnixDatagram| {
             let mut line = [0; 99];
-            daemon.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+            daemon
+                .set_read_timeout(Some(Duration::from_secs(10)))
+                .unwrap();
             let count = daemon.recv(&mut line).unwrap();
             String::from_utf8(line[..count].to_vec()).unwrap()
         };

@@ -44,8 +44,14 @@ fn a_listener_has_a_level_and_a_form_of_its_own() {
         tracing::trace!("too much");
     });
     let all = text(&mut all);
-    assert!(all.contains("[DEBUG] agent.log: in detail: number=7\n"), "{all}");
-    assert!(all.contains("[WARN]  agent.log: look\n") && !all.contains("too much"), "{all}");
+    assert!(
+        all.contains("[DEBUG] agent.log: in detail: number=7\n"),
+        "{all}"
+    );
+    assert!(
+        all.contains("[WARN]  agent.log: look\n") && !all.contains("too much"),
+        "{all}"
+    );
     let json: serde_json::Value = serde_json::from_str(&text(&mut json)).unwrap();
     assert_eq!(json["@message"], "look");
 }
@@ -65,7 +71,9 @@ fn the_log_level_is_the_lowest_of_setting_and_listeners() {
 #[test]
 fn the_number_of_listeners_is_limited() {
     let log = log(LogLevel::Error);
-    let all: Vec<_> = (0..LISTENERS_MAX).map(|_| log.listen(LogLevel::Info, false)).collect();
+    let all: Vec<_> = (0..LISTENERS_MAX)
+        .map(|_| log.listen(LogLevel::Info, false))
+        .collect();
     assert!(all.iter().all(Option::is_some));
     assert!(log.listen(LogLevel::Info, false).is_none());
 }

@@ -40,7 +40,10 @@ impl Sinks {
             let failed = |error| format!("Failed to setup logging: {path:?}: {error}");
             LogFile::open(&of_agent(path), rotation, Moment::now()).map_err(failed)
         };
-        let syslog = config.syslog.then(|| Syslog::open(&config.syslog_facility)).transpose();
+        let syslog = config
+            .syslog
+            .then(|| Syslog::open(&config.syslog_facility))
+            .transpose();
         Ok(Sinks {
             file: config.file.as_ref().map(open_file).transpose()?,
             syslog: syslog.map_err(|why| format!("Failed to setup logging: syslog: {why}"))?,
@@ -96,13 +99,21 @@ impl Writer {
         if let Err(error) = spawn_thread("log", run) {
             eprintln!("==> cannot start the logging thread: {error}");
         }
-        Writer { queue, dropped: Dropped::default(), wants_syslog }
+        Writer {
+            queue,
+            dropped: Dropped::default(),
+            wants_syslog,
+        }
     }
 
     pub fn send(&self, line: &Line, json: bool) {
         self.dropped.send(line, |line| {
             let syslog = self.wants_syslog.then(|| line.syslog_text());
-            let job = Job { level: line.level, bytes: line.bytes(json), syslog };
+            let job = Job {
+                level: line.level,
+                bytes: line.bytes(json),
+                syslog,
+            };
             self.queue.try_send(Order::Write(job)).is_ok()
         });
     }

@@ -70,7 +70,11 @@ impl CertificateRefusals {
 
     pub fn prove(&mut self, address: IpAddr, proof: Proof, now: Instant) {
         let has_room = self.proofs.len() < PROOFS_MAX;
-        if self.proofs.get(&address).map_or(has_room, |(_, known)| proof >= *known) {
+        if self
+            .proofs
+            .get(&address)
+            .map_or(has_room, |(_, known)| proof >= *known)
+        {
             self.proofs.insert(address, (now, proof));
         }
     }
@@ -85,9 +89,14 @@ impl CertificateRefusals {
         };
         let of_others = lines_of_others(members, own_name, CERTIFIED_AGENT);
         self.refused.retain(|name, (at, needs)| {
-            let Some(address) = address_of(name) else { return false };
+            let Some(address) = address_of(name) else {
+                return false;
+            };
             let is_announced = |proof: Proof| of_others.contains(proof.line(name).as_str());
-            let is_repaired = self.proofs.get(&address).is_some_and(|(_, proof)| proof >= needs)
+            let is_repaired = self
+                .proofs
+                .get(&address)
+                .is_some_and(|(_, proof)| proof >= needs)
                 || is_announced(*needs)
                 || is_announced(Proof::Signed);
             is_recent(at) && !is_repaired
@@ -107,14 +116,20 @@ impl CertificateRefusals {
             self.proofs.remove(address);
         }
         self.announced = announced;
-        CertificateTags { uncertified: self.refused.keys().cloned().collect(), certified }
+        CertificateTags {
+            uncertified: self.refused.keys().cloned().collect(),
+            certified,
+        }
     }
 }
 
 fn lines_of_others<'a>(members: &'a Members, own_name: &str, tag: &str) -> SortedSet<&'a str> {
     let others = members.values().filter(|member| &*member.name != own_name);
     let living = others.filter(|member| member.status == MemberStatus::Alive);
-    living.filter_map(|member| member.tags.get(tag)).flat_map(str::lines).collect()
+    living
+        .filter_map(|member| member.tags.get(tag))
+        .flat_map(str::lines)
+        .collect()
 }
 
 #[cfg(test)]
@@ -137,13 +152,20 @@ mod tests {
     impl World {
         fn new() -> World {
             let (servers, members) = Default::default();
-            let mut world = World { servers, members, now: Instant::now() };
+            let mut world = World {
+                servers,
+                members,
+                now: Instant::now(),
+            };
             world.set_tags("web", [("build", "1.8.7:".to_owned())]);
             world
         }
 
         fn set_tags<const N: usize>(&mut self, name: &str, tags: [(&str, String); N]) {
-            let tags = tags.into_iter().map(|(tag, value)| (tag.to_owned(), value)).collect();
+            let tags = tags
+                .into_iter()
+                .map(|(tag, value)| (tag.to_owned(), value))
+                .collect();
             let name = NodeName::from(name);
             let description = NodeDescription {
                 name: name.clone(),
@@ -152,7 +174,13 @@ mod tests {
                 versions: [1, 5, 2, 2, 5, 4],
             };
             let status = MemberStatus::Alive;
-            self.members.insert(name, Member { description: description.into(), status });
+            self.members.insert(
+                name,
+                Member {
+                    description: description.into(),
+                    status,
+                },
+            );
         }
 
         /// Whether any server names the agent once their tags have settled.

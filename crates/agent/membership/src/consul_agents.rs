@@ -61,14 +61,23 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
     if config.role.server && config.join.starts_in_standby {
         tags.insert(ASKS_FOR_STANDBY.to_owned(), "1".to_owned());
     }
-    if config.role.data_dir.as_ref().is_some_and(|dir| dir.join(MET_CONSUL).exists()) {
+    if config
+        .role
+        .data_dir
+        .as_ref()
+        .is_some_and(|dir| dir.join(MET_CONSUL).exists())
+    {
         tags.insert(MET_SERVERS.to_owned(), "1".to_owned());
     }
 }
 
 /// Keeps the role and the duty of a server current, until it has left the pool.
 pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeConfig) {
-    let Some(gossip) = pool.gossip.as_ref().filter(|_| config.join.label.is_empty()) else {
+    let Some(gossip) = pool
+        .gossip
+        .as_ref()
+        .filter(|_| config.join.label.is_empty())
+    else {
         return;
     };
     let candidate = watch::Sender::new(Candidate {
@@ -101,8 +110,15 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
 async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
     let mut index = Index(0);
     loop {
-        let wait = Some(Wait { index, max: MODE_WAIT_MAX });
-        let read = Read { wait, source: Source::Agent, ..Read::stale(&Caller::Server) };
+        let wait = Some(Wait {
+            index,
+            max: MODE_WAIT_MAX,
+        });
+        let read = Read {
+            wait,
+            source: Source::Agent,
+            ..Read::stale(&Caller::Server)
+        };
         match <dyn Cluster>::read(server, query::system(), read).await {
             Ok(info) => index = info.shared().answer().index,
             Err(_) => sleep(RETRY_PAUSE).await,
@@ -129,12 +145,18 @@ async fn follow_pool(
         let mut candidate = *candidates.borrow_and_update();
         let (census, others) = {
             let members = members.borrow_and_update();
-            (Census::of(&members, datacenter), OtherServers::of(&members, datacenter, &pool.name))
+            (
+                Census::of(&members, datacenter),
+                OtherServers::of(&members, datacenter, &pool.name),
+            )
         };
         let asks_for_standby = candidate.mode.is_none() && has_tag(pool, ASKS_FOR_STANDBY);
         candidate.serves_consul_agents &= !asks_for_standby;
         let rest = began.elapsed() * REST_FACTOR;
-        let duty = Duty { mode: candidate.mode, rivals: census.rivals };
+        let duty = Duty {
+            mode: candidate.mode,
+            rivals: census.rivals,
+        };
         if duty != last_duty {
             log_duty(duty, &census);
             last_duty = duty;
@@ -169,8 +191,14 @@ async fn follow_pool(
         has_exchanged = false;
         if let Some(stepping_back) = &mut stepping_back {
             let has_consul_clients = !census.consul_clients.is_empty();
-            let conduct = Conduct { duty, is_offered, has_consul_clients };
-            stepping_back.update(&others, candidate.is_current.then_some(conduct)).await?;
+            let conduct = Conduct {
+                duty,
+                is_offered,
+                has_consul_clients,
+            };
+            stepping_back
+                .update(&others, candidate.is_current.then_some(conduct))
+                .await?;
         }
         note_other_servers(pool, server, &others, candidate.mode).await?;
         sleep(rest).await;
@@ -205,8 +233,12 @@ async fn note_other_servers(
         return Ok(());
     }
     // A server that meets another Tribune cluster may join it, and must not put that in standby.
-    pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met && others.lists_consul_server)
-        .await;
+    pool_marks::note(
+        pool.data_dir.as_deref(),
+        MET_CONSUL,
+        has_met && others.lists_consul_server,
+    )
+    .await;
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
@@ -214,17 +246,24 @@ async fn note_other_servers(
 /// themselves forever. The state of this server must be current.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
     let mut cluster = server.watch_cluster();
-    cluster.wait_for(|tag| matches!(tag, ClusterTag::Of(_))).await.map_err(|_| Stopped)?;
+    cluster
+        .wait_for(|tag| matches!(tag, ClusterTag::Of(_)))
+        .await
+        .map_err(|_| Stopped)?;
     sleep(DECISION_TIME).await;
     if !has_tag(pool, MET_SERVERS) && !has_tag(pool, ASKS_FOR_STANDBY) {
         return Ok(());
     }
     pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, false).await;
-    pool.set_tags([(MET_SERVERS, None), (ASKS_FOR_STANDBY, None)]).await
+    pool.set_tags([(MET_SERVERS, None), (ASKS_FOR_STANDBY, None)])
+        .await
 }
 
 fn has_tag(pool: &LanPool, name: &str) -> bool {
-    pool.members.borrow().get(&*pool.name).is_some_and(|own| own.tags.get(name).is_some())
+    pool.members
+        .borrow()
+        .get(&*pool.name)
+        .is_some_and(|own| own.tags.get(name).is_some())
 }
 
 fn names_cluster(pool: &LanPool) -> bool {
@@ -240,7 +279,9 @@ fn sees_all_peers(pool: &LanPool, server: &Server, datacenter: &str) -> bool {
     let (view, members) = (server.view(), pool.members.borrow());
     agents::has_server(&members, datacenter, &pool.name)
         && view.servers().all(|row| {
-            members.get(row.name.as_str()).is_some_and(|peer| peer.status == MemberStatus::Alive)
+            members
+                .get(row.name.as_str())
+                .is_some_and(|peer| peer.status == MemberStatus::Alive)
         })
 }
 
@@ -265,11 +306,17 @@ fn member_to_ask(census: &Census, attempt: usize) -> Option<SocketAddr> {
 }
 
 async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<(), Stopped> {
-    let role = if offers { agents::ROLE_SERVER } else { ROLE_CLIENT };
+    let role = if offers {
+        agents::ROLE_SERVER
+    } else {
+        ROLE_CLIENT
+    };
     let mut own_tags = pool.tags.lock().await;
     let update = own_tags.change(&[(ROLE, Some(role))]);
     update.shortage.iter().for_each(|shortage| shortage.warn());
-    let Some(tags) = update.tags else { return Ok(()) };
+    let Some(tags) = update.tags else {
+        return Ok(());
+    };
     let has_consul_agents = gossip.watch().borrow().values().any(is_consul);
     match (offers, has_consul_agents) {
         (false, false) => gossip.set_tags(tags).await,
@@ -279,7 +326,10 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
             gossip.announce_tags(tags).await?;
             // A change of tags gives them a server, but does not make them register at once.
             let name = pool.name.clone().into_bytes();
-            gossip.send_event(NEW_LEADER_EVENT.to_owned(), name).await.map(drop)
+            gossip
+                .send_event(NEW_LEADER_EVENT.to_owned(), name)
+                .await
+                .map(drop)
         }
         (false, true) => {
             tracing::info!("this server no longer offers itself to Consul's agents");

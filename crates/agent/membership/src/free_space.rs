@@ -26,7 +26,11 @@ pub(crate) async fn announce_below(pool: &LanPool, data_dir: &Path, free_bytes_m
         let disk = spawn_blocking(move || tribune_os::machine::disk(&path)).await;
         // Some file systems name no size.
         let is_low = matches!(disk, Ok(Ok(disk)) if disk.total > 0 && disk.free < free_bytes_min);
-        if pool.set_tags([(LOW_SPACE, is_low.then_some("1"))]).await.is_err() {
+        if pool
+            .set_tags([(LOW_SPACE, is_low.then_some("1"))])
+            .await
+            .is_err()
+        {
             return;
         }
         sleep(LOOK_INTERVAL).await;

@@ -14,20 +14,35 @@ use tribune_gossip_driver::keys;
 /// # Errors
 /// If the file cannot be read.
 pub fn keyring(config: &RuntimeConfig, pool: &str) -> Result<(Keyring, Option<PathBuf>), Failure> {
-    let JoinConfig { verifies_incoming, verifies_outgoing, .. } = config.join;
+    let JoinConfig {
+        verifies_incoming,
+        verifies_outgoing,
+        ..
+    } = config.join;
     let folder = config.role.data_dir.as_ref();
     let folder = folder.filter(|_| !config.dev && !config.join.disable_keyring_file);
     let file = folder.map(|folder| folder.join(keyring_file(pool)));
     let saved = file.as_deref().map(keys::read).transpose()?.flatten();
     let configured = GossipKey::new(config.encrypt.expose());
-    if saved.as_ref().zip(configured.as_ref()).is_some_and(|(saved, key)| !saved.contains(key)) {
+    if saved
+        .as_ref()
+        .zip(configured.as_ref())
+        .is_some_and(|(saved, key)| !saved.contains(key))
+    {
         tracing::warn!(
             pool,
             "encrypt has no effect: gossip uses the keys that `tribune keyring` has set"
         );
     }
     let keys = saved.unwrap_or(Vec::from_iter(configured));
-    Ok((Keyring { keys, verifies_incoming, verifies_outgoing }, file))
+    Ok((
+        Keyring {
+            keys,
+            verifies_incoming,
+            verifies_outgoing,
+        },
+        file,
+    ))
 }
 
 /// The name of that file within the data directory.

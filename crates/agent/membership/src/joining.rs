@@ -41,7 +41,11 @@ pub enum JoinError {
          directory (on a client agent only the file cluster-id there), and start it again with \
          retry_join"
     )]
-    OtherCluster { name: NodeName, own: ClusterId, other: ClusterId },
+    OtherCluster {
+        name: NodeName,
+        own: ClusterId,
+        other: ClusterId,
+    },
 }
 
 /// Joins the pool of an agent. Returns its name; none if it is this one.
@@ -69,8 +73,14 @@ pub async fn keep_joining_agent(
     loss: &str,
 ) {
     let (cloud, agent) = (CloudJoin::parse(agent).ok(), &CloudJoin::shown(agent));
-    let (mut members, mut pause) =
-        (gossip.watch(), if cloud.is_some() { CLOUD_DELAY_MIN } else { RETRY_DELAY_MIN });
+    let (mut members, mut pause) = (
+        gossip.watch(),
+        if cloud.is_some() {
+            CLOUD_DELAY_MIN
+        } else {
+            RETRY_DELAY_MIN
+        },
+    );
     let retry_interval = retry_interval.max(pause);
     let mut cloud = cloud.map(|cloud| (SearchLog::new(&cloud), cloud));
     loop {
@@ -80,11 +90,20 @@ pub async fn keep_joining_agent(
         };
         let Ok(names) = joined else { return };
         // A name that leads only to this agent may get more addresses in a moment.
-        pause = if names.is_empty() { (pause * 2).min(retry_interval) } else { retry_interval };
+        pause = if names.is_empty() {
+            (pause * 2).min(retry_interval)
+        } else {
+            retry_interval
+        };
         answered(names);
         let found = timeout(pause, members.wait_for(is_complete)).await;
         let is_found = found.is_ok_and(|found| found.is_ok());
-        if is_found && members.wait_for(|members| !is_complete(members)).await.is_ok() {
+        if is_found
+            && members
+                .wait_for(|members| !is_complete(members))
+                .await
+                .is_ok()
+        {
             tracing::warn!(agent, "{loss}: this agent joins the address again");
         }
     }
@@ -109,7 +128,11 @@ async fn join_until_answered(
         };
         if report_at.is_some_and(|at| Instant::now() >= at) {
             report_at = None;
-            tracing::warn!(agent, error, "cannot join an agent; trying again until it answers");
+            tracing::warn!(
+                agent,
+                error,
+                "cannot join an agent; trying again until it answers"
+            );
         } else {
             tracing::debug!(agent, error, "cannot join an agent");
         }
@@ -134,8 +157,11 @@ async fn join_through_cloud(
                 agents.order_by_cached_key(|_| random_u64());
                 agents.truncate(CLOUD_AGENTS_MAX);
                 let joined = gossip.join(&agents).await?;
-                let Some((agent, why)) =
-                    joined.failures.iter().min().filter(|_| joined.reached.is_empty())
+                let Some((agent, why)) = joined
+                    .failures
+                    .iter()
+                    .min()
+                    .filter(|_| joined.reached.is_empty())
                 else {
                     return Ok(joined.reached);
                 };

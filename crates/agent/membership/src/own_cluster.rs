@@ -73,8 +73,12 @@ pub fn first_tag(config: &RuntimeConfig, identity: &Identity) -> ClusterTag {
 pub fn joins_others(config: &RuntimeConfig) -> bool {
     let own_ips = [config.network.advertise, config.network.server.ip()];
     let is_other = |agent: &String| {
-        let host = agent.rsplit_once(':').map_or(agent.as_str(), |(host, _)| host);
-        let ip = agent.parse::<IpAddr>().or_else(|_| host.trim_matches(['[', ']']).parse());
+        let host = agent
+            .rsplit_once(':')
+            .map_or(agent.as_str(), |(host, _)| host);
+        let ip = agent
+            .parse::<IpAddr>()
+            .or_else(|_| host.trim_matches(['[', ']']).parse());
         // Look-ups of names take long. One may have other addresses.
         ip.map_or(true, |ip| !own_ips.contains(&ip))
     };
@@ -95,8 +99,10 @@ pub async fn publish<T>(
 ) {
     let mut written = None;
     loop {
-        let ((tag, earlier, size), health) =
-            (read(&cluster.borrow_and_update()), *disk.borrow_and_update());
+        let ((tag, earlier, size), health) = (
+            read(&cluster.borrow_and_update()),
+            *disk.borrow_and_update(),
+        );
         if pool.describe(tag, health).await.is_err() {
             return;
         }

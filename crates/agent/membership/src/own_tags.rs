@@ -34,7 +34,10 @@ pub(crate) struct OwnTags {
 impl OwnTags {
     /// The pool has these tags.
     pub fn new(wanted: BTreeMap<String, String>) -> OwnTags {
-        OwnTags { wanted, shortage: None }
+        OwnTags {
+            wanted,
+            shortage: None,
+        }
     }
 
     /// A change without a value removes its tag.
@@ -47,12 +50,16 @@ impl OwnTags {
         }
         for (name, value) in changes {
             self.wanted.remove(*name);
-            self.wanted.extend(value.map(|value| ((*name).to_owned(), value.to_owned())));
+            self.wanted
+                .extend(value.map(|value| ((*name).to_owned(), value.to_owned())));
         }
         let TagUpdate { tags, shortage } = fit(&self.wanted);
         let is_news = shortage != self.shortage;
         self.shortage.clone_from(&shortage);
-        TagUpdate { tags, shortage: shortage.filter(|_| is_news) }
+        TagUpdate {
+            tags,
+            shortage: shortage.filter(|_| is_news),
+        }
     }
 }
 
@@ -92,11 +99,17 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
     let mut kept = wanted.clone();
     let optional = OPTIONAL_TAGS.map(|name| Some((name, kept.remove(name)?)));
     let Ok(mut tags) = Tags::new(&kept) else {
-        return TagUpdate { tags: None, shortage: Some(Shortage::Required) };
+        return TagUpdate {
+            tags: None,
+            shortage: Some(Shortage::Required),
+        };
     };
     let mut left_out = Vec::new();
     for (name, value) in optional.iter().flatten() {
-        kept.insert((*name).to_owned(), value.lines().next().unwrap_or_default().to_owned());
+        kept.insert(
+            (*name).to_owned(),
+            value.lines().next().unwrap_or_default().to_owned(),
+        );
         if let Ok(longer) = Tags::new(&kept) {
             tags = longer;
         } else {
@@ -105,16 +118,28 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
         }
     }
     // The further lines of a list get only the room that is left after that.
-    for (name, value) in optional.iter().flatten().filter(|(name, _)| !left_out.contains(name)) {
+    for (name, value) in optional
+        .iter()
+        .flatten()
+        .filter(|(name, _)| !left_out.contains(name))
+    {
         for line in value.lines().skip(1) {
             let mut extended = kept.clone();
-            extended.entry((*name).to_owned()).or_default().extend(["\n", line]);
-            let Ok(longer) = Tags::new(&extended) else { break };
+            extended
+                .entry((*name).to_owned())
+                .or_default()
+                .extend(["\n", line]);
+            let Ok(longer) = Tags::new(&extended) else {
+                break;
+            };
             (kept, tags) = (extended, longer);
         }
     }
     let shortage = (!left_out.is_empty()).then_some(Shortage::Optional(left_out));
-    TagUpdate { tags: Some(tags), shortage }
+    TagUpdate {
+        tags: Some(tags),
+        shortage,
+    }
 }
 
 #[cfg(test)]
@@ -127,13 +152,23 @@ mod tests {
     }
 
     fn names(update: &TagUpdate) -> Vec<&str> {
-        update.tags.iter().flat_map(Tags::iter).map(|(name, _)| name).collect()
+        update
+            .tags
+            .iter()
+            .flat_map(Tags::iter)
+            .map(|(name, _)| name)
+            .collect()
     }
 
     #[test]
     fn programs_see_no_optional_tag_and_none_of_a_later_version() {
         use tribune_replica::agents::is_own_tag;
-        assert!(OPTIONAL_TAGS.into_iter().chain(["tribune_later"]).all(is_own_tag));
+        assert!(
+            OPTIONAL_TAGS
+                .into_iter()
+                .chain(["tribune_later"])
+                .all(is_own_tag)
+        );
         assert!(!is_own_tag("build"));
     }
 
@@ -145,16 +180,24 @@ mod tests {
         assert_eq!(names(&update), ["dc", "disk"]);
         assert_eq!(update.shortage, Some(Shortage::Optional(vec![ENVOY])));
         assert_eq!(names(&tags.change(&[("disk", None)])), ["dc", ENVOY]);
-        assert_eq!(names(&tags.change(&[(REFUSED_TOKEN, Some("1"))])), ["dc", REFUSED_TOKEN]);
+        assert_eq!(
+            names(&tags.change(&[(REFUSED_TOKEN, Some("1"))])),
+            ["dc", REFUSED_TOKEN]
+        );
     }
 
     #[test]
     fn a_list_of_agents_is_cut_to_the_room_that_other_tags_leave() {
         let mut tags = OwnTags::new([("dc".to_owned(), "x".repeat(455))].into());
-        let update = tags
-            .change(&[(STREAMING_AGENT, Some("web1\nweb2\nweb3")), (UNCERTIFIED_AGENT, Some("d"))]);
+        let update = tags.change(&[
+            (STREAMING_AGENT, Some("web1\nweb2\nweb3")),
+            (UNCERTIFIED_AGENT, Some("d")),
+        ]);
         assert_eq!(update.shortage, None);
-        assert_eq!(update.tags.unwrap().get(STREAMING_AGENT), Some("web1\nweb2"));
+        assert_eq!(
+            update.tags.unwrap().get(STREAMING_AGENT),
+            Some("web1\nweb2")
+        );
     }
 
     #[test]
@@ -164,10 +207,16 @@ mod tests {
         assert!(tags.change(&[(ENVOY, Some("1"))]).shortage.is_some());
         assert_eq!(tags.change(&[(ENVOY, Some("1"))]).shortage, None);
         let update = tags.change(&[("disk", Some("slow"))]);
-        assert_eq!((update.tags.unwrap().get("disk"), update.shortage), (Some("slow"), None));
+        assert_eq!(
+            (update.tags.unwrap().get("disk"), update.shortage),
+            (Some("slow"), None)
+        );
 
         let update = tags.change(&[("disk", Some("much too long"))]);
-        assert_eq!((update.tags, update.shortage), (None, Some(Shortage::Required)));
+        assert_eq!(
+            (update.tags, update.shortage),
+            (None, Some(Shortage::Required))
+        );
         assert_eq!(tags.change(&[(ENVOY, None)]).shortage, None);
     }
 }

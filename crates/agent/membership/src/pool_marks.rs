@@ -19,7 +19,10 @@ pub(crate) async fn note(data_dir: Option<&Path>, mark: &'static str, is_set: bo
         && let Ok(Err(error)) =
             spawn_blocking(move || set(&dir, mark, is_set).map_err(|why| why.to_string())).await
     {
-        tracing::warn!(error, "cannot note what this server has seen in its pool: check the disk");
+        tracing::warn!(
+            error,
+            "cannot note what this server has seen in its pool: check the disk"
+        );
     }
 }
 
@@ -41,13 +44,17 @@ fn set(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
 pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
     check_label(config)?;
     let dir = config.role.data_dir.as_deref().filter(|_| !config.dev);
-    dir.map_or(Ok(()), |dir| set(dir, SHARES_POOL, config.join.serves_consul_agents))
+    dir.map_or(Ok(()), |dir| {
+        set(dir, SHARES_POOL, config.join.serves_consul_agents)
+    })
 }
 
 /// # Errors
 /// If `serve_consul_agents` has changed, and would silently take this agent out of a pool.
 pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
-    let Some(dir) = config.role.data_dir.as_deref().filter(|_| !config.dev) else { return Ok(()) };
+    let Some(dir) = config.role.data_dir.as_deref().filter(|_| !config.dev) else {
+        return Ok(());
+    };
     let serves = config.join.serves_consul_agents;
     let knows_others = || {
         known_agents::read(dir, LAN).is_ok_and(|known| !known.is_empty())

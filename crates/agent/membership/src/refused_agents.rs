@@ -31,12 +31,18 @@ pub struct RefusedAgents {
 impl RefusedAgents {
     pub(crate) fn new(members: watch::Receiver<Members>) -> RefusedAgents {
         let (streaming, uncertified) = Default::default();
-        RefusedAgents { members, streaming, uncertified }
+        RefusedAgents {
+            members,
+            streaming,
+            uncertified,
+        }
     }
 
     /// A peer has tried to stream from this server, which cannot serve that.
     pub fn note_streaming(&self, address: IpAddr) {
-        let Some(name) = self.agent_at(address) else { return };
+        let Some(name) = self.agent_at(address) else {
+            return;
+        };
         self.streaming.send_modify(|known| {
             if known.len() < NAMES_MAX || known.contains_key(&name) {
                 known.insert(name, Instant::now());
@@ -62,7 +68,8 @@ impl RefusedAgents {
 
     /// This server has given a peer a certificate for itself.
     pub fn note_signed(&self, address: IpAddr) {
-        self.uncertified.send_modify(|known| known.prove(address, Proof::Signed, Instant::now()));
+        self.uncertified
+            .send_modify(|known| known.prove(address, Proof::Signed, Instant::now()));
     }
 
     fn refuse(&self, address: IpAddr, needs: Proof) {
@@ -75,9 +82,12 @@ impl RefusedAgents {
     /// Anybody can connect, so only one of Consul's members is noted.
     fn agent_at(&self, address: IpAddr) -> Option<String> {
         let members = self.members.borrow();
-        let mut found =
-            members.values().filter(|member| member.address.ip().to_canonical() == address);
-        found.find(|member| is_consul(member)).map(|agent| agent.name.to_string())
+        let mut found = members
+            .values()
+            .filter(|member| member.address.ip().to_canonical() == address);
+        found
+            .find(|member| is_consul(member))
+            .map(|agent| agent.name.to_string())
     }
 }
 
@@ -88,10 +98,16 @@ pub(crate) async fn publish(pool: &LanPool) -> Result<((), ()), Stopped> {
 
 async fn publish_streaming(pool: &LanPool) -> Result<(), Stopped> {
     let refusals = &pool.refused.streaming;
-    while refusals.subscribe().wait_for(|known| !known.is_empty()).await.is_ok() {
+    while refusals
+        .subscribe()
+        .wait_for(|known| !known.is_empty())
+        .await
+        .is_ok()
+    {
         refusals.send_modify(|known| known.retain(|_, tried| tried.elapsed() < AGENT_SHOWN_FOR));
         let names = Vec::from_iter(refusals.borrow().keys().cloned());
-        pool.set_tags([(STREAMING_AGENT, tag_value(&names).as_deref())]).await?;
+        pool.set_tags([(STREAMING_AGENT, tag_value(&names).as_deref())])
+            .await?;
         sleep(PUBLISH_INTERVAL).await;
     }
     Ok(())
@@ -99,7 +115,12 @@ async fn publish_streaming(pool: &LanPool) -> Result<(), Stopped> {
 
 async fn publish_certificates(pool: &LanPool) -> Result<(), Stopped> {
     let refusals = &pool.refused.uncertified;
-    while refusals.subscribe().wait_for(|known| !known.is_empty()).await.is_ok() {
+    while refusals
+        .subscribe()
+        .wait_for(|known| !known.is_empty())
+        .await
+        .is_ok()
+    {
         let mut tags = CertificateTags::default();
         refusals.send_modify(|known| {
             tags = known.update(&pool.members.borrow(), &pool.name, Instant::now());

@@ -18,7 +18,9 @@ const RECORD_DELAY: Duration = Duration::from_secs(1);
 
 /// Joins the agents that were in the pool before a restart, until one answers.
 pub(crate) async fn rejoin(gossip: &Gossip, data_dir: Option<PathBuf>, retry_interval: Duration) {
-    let earlier = use_disk(data_dir, |dir| known_agents::read(dir, LAN)).await.unwrap_or_default();
+    let earlier = use_disk(data_dir, |dir| known_agents::read(dir, LAN))
+        .await
+        .unwrap_or_default();
     let earlier: Vec<String> = earlier.iter().map(ToString::to_string).collect();
     let mut delay = RETRY_DELAY_MIN;
     while !earlier.is_empty() && gossip.watch().borrow().len() < 2 {
@@ -47,7 +49,10 @@ pub(crate) async fn record(
         // If all have failed, they may come back.
         if others != written && !others.is_empty() {
             written.clone_from(&others);
-            use_disk(data_dir.clone(), move |dir| known_agents::write(dir, LAN, &others)).await;
+            use_disk(data_dir.clone(), move |dir| {
+                known_agents::write(dir, LAN, &others)
+            })
+            .await;
         }
     }
 }
@@ -80,15 +85,27 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("tribune-peers-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let (address, tags) = (([127, 0, 7, 1], 8301).into(), Tags::default());
-        let description = NodeDescription { name: "peer".into(), address, tags, versions: [0; 6] };
-        let peer = Member { description: description.into(), status: MemberStatus::Alive };
+        let description = NodeDescription {
+            name: "peer".into(),
+            address,
+            tags,
+            versions: [0; 6],
+        };
+        let peer = Member {
+            description: description.into(),
+            status: MemberStatus::Alive,
+        };
         let (pool, members) = watch::channel(Members::new());
         pool.send_replace([(peer.name.clone(), peer)].into());
         drop(pool);
 
         let began = Instant::now();
         record(members, "own", Some(dir.clone())).await;
-        assert_eq!(Instant::now(), began, "the paused clock moves only for a sleep");
+        assert_eq!(
+            Instant::now(),
+            began,
+            "the paused clock moves only for a sleep"
+        );
         assert_eq!(known_agents::read(&dir, LAN).unwrap(), [address]);
         std::fs::remove_dir_all(dir).unwrap();
     }

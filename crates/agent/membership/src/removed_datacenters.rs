@@ -48,23 +48,40 @@ fn still_removed(earlier: &[String], listed: &BTreeSet<String>, pool: &Members) 
         free_bytes = free_bytes.saturating_sub(name.len() + 1);
         free_bytes > 0
     };
-    let names = listed.iter().filter(|name| !earlier.contains(name)).chain(earlier);
-    names.filter(|name| !present.contains(*name)).take_while(fits).cloned().collect()
+    let names = listed
+        .iter()
+        .filter(|name| !earlier.contains(name))
+        .chain(earlier);
+    names
+        .filter(|name| !present.contains(*name))
+        .take_while(fits)
+        .cloned()
+        .collect()
 }
 
 /// The servers of datacenters that have no living server, and that a living one calls removed.
 fn outdated(pool: &Members) -> Vec<NodeName> {
-    let living = pool.values().filter(|member| member.status == MemberStatus::Alive);
+    let living = pool
+        .values()
+        .filter(|member| member.status == MemberStatus::Alive);
     let running = datacenters(living.clone());
-    let named = living.filter_map(|member| member.tags.get(TAG)).flat_map(|tag| tag.split(','));
+    let named = living
+        .filter_map(|member| member.tags.get(TAG))
+        .flat_map(|tag| tag.split(','));
     let removed: SortedSet<&str> = named.filter(|name| !running.contains(*name)).collect();
     let is_removed =
         |member: &&Member| member.tags.get("dc").is_some_and(|dc| removed.contains(dc));
-    pool.values().filter(is_removed).map(|member| member.name.clone()).collect()
+    pool.values()
+        .filter(is_removed)
+        .map(|member| member.name.clone())
+        .collect()
 }
 
 fn datacenters<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<String> {
-    members.filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect()
+    members
+        .filter_map(|member| member.tags.get("dc"))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// All tags of a server share 512 bytes.

@@ -36,13 +36,20 @@ impl Build {
     }
 
     pub fn of_process() -> Build {
-        *BUILD.get_or_init(|| Build { revision: "", date: tribune_api::version::BUILD_DATE })
+        *BUILD.get_or_init(|| Build {
+            revision: "",
+            date: tribune_api::version::BUILD_DATE,
+        })
     }
 
     /// `e7813bc4.2026-12-24` for the gossip pool; empty if unknown.
     pub fn short(self) -> String {
         let day = self.date.split('T').next().unwrap_or_default();
-        if self.revision.is_empty() { String::new() } else { format!("{}.{day}", self.revision) }
+        if self.revision.is_empty() {
+            String::new()
+        } else {
+            format!("{}.{day}", self.revision)
+        }
     }
 }
 
@@ -58,15 +65,25 @@ pub fn own_registration(config: &RuntimeConfig, identity: &Identity) -> Register
         ..ServiceRow::default()
     };
     let checks = vec![serf_health(node.node.clone(), true)];
-    Register { node, skip_node_update: false, service: Some(service), checks }
+    Register {
+        node,
+        skip_node_update: false,
+        service: Some(service),
+        checks,
+    }
 }
 
 /// The addresses at which others reach the node, by their names.
 pub fn tagged_addresses(config: &RuntimeConfig) -> BTreeMap<String, String> {
     let network = &config.network;
-    let main = [("lan".to_owned(), network.advertise), ("wan".to_owned(), network.advertise_wan)];
+    let main = [
+        ("lan".to_owned(), network.advertise),
+        ("wan".to_owned(), network.advertise_wan),
+    ];
     let all = main.into_iter().chain(network.by_family.clone());
-    let mut tagged = all.map(|(tag, address)| (tag, address.to_string())).collect_map();
+    let mut tagged = all
+        .map(|(tag, address)| (tag, address.to_string()))
+        .collect_map();
     tagged.extend(config.node.tagged_addresses.clone());
     tagged
 }
@@ -130,7 +147,10 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
     if config.role.server {
         tags.extend(server_tags(config));
     } else if config.role.is_keeper {
-        tags.insert(agents::KEEPER.to_owned(), config.network.server.port().to_string());
+        tags.insert(
+            agents::KEEPER.to_owned(),
+            config.network.server.port().to_string(),
+        );
     }
     tags
 }
@@ -138,7 +158,14 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
 fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
     let network = &config.network;
     let mut tags = texts([
-        ("acls", if config.security.acl_enabled { "1" } else { "0" }),
+        (
+            "acls",
+            if config.security.acl_enabled {
+                "1"
+            } else {
+                "0"
+            },
+        ),
         ("ft_fs", "1"),
         ("ft_si", "1"),
         ("port", &network.server.port().to_string()),
@@ -146,7 +173,9 @@ fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
         (agents::ROLE, agents::ROLE_SERVER),
     ]);
     tags.extend(grpc_ports(config));
-    let wan_port = network.serf_wan.map(|wan| ("wan_join_port".to_owned(), wan.port().to_string()));
+    let wan_port = network
+        .serf_wan
+        .map(|wan| ("wan_join_port".to_owned(), wan.port().to_string()));
     tags.extend(wan_port);
     if config.rpc_tls.files.cert_file.is_some() {
         tags.insert("use_tls".to_owned(), "1".to_owned());
@@ -155,17 +184,26 @@ fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
         tags.insert("bootstrap".to_owned(), "1".to_owned());
     }
     if config.role.bootstrap_expect > 0 {
-        tags.insert("expect".to_owned(), config.role.bootstrap_expect.to_string());
+        tags.insert(
+            "expect".to_owned(),
+            config.role.bootstrap_expect.to_string(),
+        );
     }
     tags
 }
 
 fn texts<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
-    pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map()
+    pairs
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect_map()
 }
 
 fn grpc_ports(config: &RuntimeConfig) -> impl Iterator<Item = (String, String)> {
-    let ports = [("grpc_port", &config.network.grpc), ("grpc_tls_port", &config.network.grpc_tls)];
+    let ports = [
+        ("grpc_port", &config.network.grpc),
+        ("grpc_tls_port", &config.network.grpc_tls),
+    ];
     ports
         .into_iter()
         .filter_map(|(key, addresses)| Some((key.to_owned(), first_port(addresses)?.to_string())))
@@ -173,5 +211,8 @@ fn grpc_ports(config: &RuntimeConfig) -> impl Iterator<Item = (String, String)> 
 
 /// The port of the first address that has one.
 pub fn first_port(addresses: &[ListenAddress]) -> Option<u16> {
-    addresses.iter().find_map(ListenAddress::tcp).map(|address| address.port())
+    addresses
+        .iter()
+        .find_map(ListenAddress::tcp)
+        .map(|address| address.port())
 }

@@ -17,7 +17,10 @@ impl ServedAgents {
     /// Lists an address until the result is dropped.
     pub fn add(&self, address: IpAddr) -> ServedConnection {
         *self.counts().entry(address).or_default() += 1;
-        ServedConnection { agents: self.clone(), address }
+        ServedConnection {
+            agents: self.clone(),
+            address,
+        }
     }
 
     pub fn addresses(&self) -> Vec<IpAddr> {

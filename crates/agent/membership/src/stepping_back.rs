@@ -29,7 +29,11 @@ pub(crate) struct SteppingBack<'a> {
 
 impl<'a> SteppingBack<'a> {
     pub fn new(pool: &'a LanPool) -> Self {
-        let stored = pool.members.borrow().get(&*pool.name).and_then(ClaimTag::of);
+        let stored = pool
+            .members
+            .borrow()
+            .get(&*pool.name)
+            .and_then(ClaimTag::of);
         let stored = stored.unwrap_or_default();
         if let Some(cluster) = stored.awaited {
             tracing::warn!(
@@ -39,7 +43,11 @@ impl<'a> SteppingBack<'a> {
                  -set=standby, and then with -set=serving"
             );
         }
-        SteppingBack { pool, stored, last_conduct: None }
+        SteppingBack {
+            pool,
+            stored,
+            last_conduct: None,
+        }
     }
 
     /// `conduct` is None while the state of this server may be out of date.
@@ -48,16 +56,25 @@ impl<'a> SteppingBack<'a> {
         others: &OtherServers,
         conduct: Option<Conduct>,
     ) -> Result<(), Stopped> {
-        let claim =
-            conduct.map_or(self.stored.claim, |conduct| others.own_claim.next(conduct, wall_ms()));
+        let claim = conduct.map_or(self.stored.claim, |conduct| {
+            others.own_claim.next(conduct, wall_ms())
+        });
         let serves = |conduct: Conduct| conduct.duty.mode == Some(Mode::Serving);
         let is_ordered_to_serve =
             (self.last_conduct.map(serves), conduct.map(serves)) == (Some(false), Some(true));
         self.last_conduct = conduct;
-        let shown = ClaimTag { claim, awaited: others.awaited.filter(|_| !is_ordered_to_serve) };
-        self.pool.set_tags([(SERVES_CONSUL, Some(&shown.to_string()))]).await?;
+        let shown = ClaimTag {
+            claim,
+            awaited: others.awaited.filter(|_| !is_ordered_to_serve),
+        };
+        self.pool
+            .set_tags([(SERVES_CONSUL, Some(&shown.to_string()))])
+            .await?;
 
-        let stored = ClaimTag { claim, awaited: others.winner };
+        let stored = ClaimTag {
+            claim,
+            awaited: others.winner,
+        };
         if stored.awaited.is_some() && self.stored.awaited.is_none() {
             tracing::warn!(
                 "this server leaves Consul's agents to another cluster in its gossip pool, until \

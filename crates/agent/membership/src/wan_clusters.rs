@@ -46,24 +46,42 @@ async fn publish(
 ) {
     let mut members = gossip.watch();
     loop {
-        let Announcement { primary, promotion, has_bad_token } =
-            announcement.borrow_and_update().clone();
+        let Announcement {
+            primary,
+            promotion,
+            has_bad_token,
+        } = announcement.borrow_and_update().clone();
         let removed_names = removed.borrow_and_update().join(",");
         let wanted = [
             (CLUSTER, cluster.borrow_and_update().value()),
             (PRIMARY, primary),
             (PROMOTION, promotion),
             (BAD_TOKEN, has_bad_token.then(|| "1".to_owned())),
-            (removed_datacenters::TAG, Some(removed_names).filter(|names| !names.is_empty())),
+            (
+                removed_datacenters::TAG,
+                Some(removed_names).filter(|names| !names.is_empty()),
+            ),
         ];
-        let own = members.borrow_and_update().get(gossip.handle.name()).map(|own| own.tags.clone());
-        let differs =
-            |own: &Tags| wanted.iter().any(|(name, value)| own.get(name) != value.as_deref());
+        let own = members
+            .borrow_and_update()
+            .get(gossip.handle.name())
+            .map(|own| own.tags.clone());
+        let differs = |own: &Tags| {
+            wanted
+                .iter()
+                .any(|(name, value)| own.get(name) != value.as_deref())
+        };
         if let Some(own) = own.filter(differs) {
-            let others = own.iter().filter(|(name, _)| wanted.iter().all(|(set, _)| set != name));
-            let set = wanted.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
+            let others = own
+                .iter()
+                .filter(|(name, _)| wanted.iter().all(|(set, _)| set != name));
+            let set = wanted
+                .iter()
+                .filter_map(|(name, value)| Some((*name, value.as_deref()?)));
             let all = others.chain(set);
-            let all = all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map();
+            let all = all
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect_map();
             let tags = Tags::new(&all).inspect_err(|error| {
                 tracing::warn!(
                     %error,
@@ -95,14 +113,21 @@ async fn warn_of_conflicts(gossip: &Gossip) {
         members.mark_unchanged();
         let conflicts = gossip.handle.name_conflicts();
         for ended in logged.extract_if(.., |known| !conflicts.contains(known)) {
-            if !conflicts.iter().any(|conflict| conflict.is_about(&ended.datacenter)) {
+            if !conflicts
+                .iter()
+                .any(|conflict| conflict.is_about(&ended.datacenter))
+            {
                 tracing::info!(
                     datacenter = ended.datacenter,
                     "only one cluster has this name again"
                 );
             }
         }
-        let new = Vec::from_iter(conflicts.into_iter().filter(|found| !logged.contains(found)));
+        let new = Vec::from_iter(
+            conflicts
+                .into_iter()
+                .filter(|found| !logged.contains(found)),
+        );
         if new.is_empty() {
             if members.changed().await.is_err() {
                 return;

@@ -62,7 +62,11 @@ impl WanPool {
             return Ok(WanPool::default());
         };
         let is_optional = config.join.wan_agents.is_empty();
-        let time_max = if is_optional { ENDING_TIME_OPTIONAL } else { ENDING_TIME_MAX };
+        let time_max = if is_optional {
+            ENDING_TIME_OPTIONAL
+        } else {
+            ENDING_TIME_MAX
+        };
         let open = async || GossipSockets::bind(bind);
         let sockets = match open_at_start(&bind, "Serf-WAN", time_max, open).await {
             Ok(sockets) => sockets,
@@ -85,7 +89,10 @@ impl WanPool {
             tags: Tags::new(&tags(config, identity))?,
             label: config.join.label.clone(),
             keyring,
-            tag_rules: TagRules { same: None, unique: Some("id") },
+            tag_rules: TagRules {
+                same: None,
+                unique: Some("id"),
+            },
             allowed_networks: AllowedNetworks {
                 networks: config.join.wan_allowed_networks.clone(),
                 setting: "serf_wan_allowed_cidrs",
@@ -101,7 +108,12 @@ impl WanPool {
         }
         let removed = use_disk(data_dir.clone(), known_agents::read_removed).await;
         let removed = watch::Sender::new(removed.unwrap_or_default());
-        Ok(WanPool { gossip: Some(gossip), data_dir, recalled, removed })
+        Ok(WanPool {
+            gossip: Some(gossip),
+            data_dir,
+            recalled,
+            removed,
+        })
     }
 
     /// None without the pool.
@@ -116,7 +128,10 @@ impl WanPool {
 
     /// The servers of all datacenters, named `node.datacenter`.
     pub fn members(&self) -> Vec<Member> {
-        self.gossip.as_ref().map(Gossip::members).unwrap_or_default()
+        self.gossip
+            .as_ref()
+            .map(Gossip::members)
+            .unwrap_or_default()
     }
 
     /// Joins the configured servers and this datacenter's servers. Never returns.
@@ -130,9 +145,13 @@ impl WanPool {
     }
 
     async fn join_and_follow(&self, config: &JoinConfig, datacenter: &str, lan: &LanPool) {
-        let Some(gossip) = &self.gossip else { return pending().await };
+        let Some(gossip) = &self.gossip else {
+            return pending().await;
+        };
         let has_other = |members: &Members| {
-            let mut living = members.values().filter(|member| member.status == MemberStatus::Alive);
+            let mut living = members
+                .values()
+                .filter(|member| member.status == MemberStatus::Alive);
             living.any(|member| member.tags.get("dc").is_some_and(|tag| tag != datacenter))
         };
         let interval = config.retry_interval_wan;
@@ -174,7 +193,14 @@ impl WanPool {
         };
         let record = self.record_servers(gossip, datacenter);
         let removals = removed_datacenters::follow(gossip, self.data_dir.clone(), &self.removed);
-        tokio::join!(joins, follow, rejoin, record, removals, warn_of_primaries(gossip));
+        tokio::join!(
+            joins,
+            follow,
+            rejoin,
+            record,
+            removals,
+            warn_of_primaries(gossip)
+        );
     }
 
     /// Keeps the servers of other datacenters on disk, for the next start.
@@ -191,7 +217,10 @@ impl WanPool {
     }
 
     async fn write(&self, servers: Vec<KnownServer>) {
-        use_disk(self.data_dir.clone(), move |dir| known_agents::write(dir, WAN, &servers)).await;
+        use_disk(self.data_dir.clone(), move |dir| {
+            known_agents::write(dir, WAN, &servers)
+        })
+        .await;
     }
 
     /// Tells the others the cluster and the primary of this server, and warns if several clusters
@@ -223,7 +252,9 @@ impl WanPool {
     /// Removes a failed server, from the list too if `prune`. Its name may lack the datacenter.
     /// False if there is no such server.
     pub async fn force_leave(&self, name: &str, datacenter: &str, prune: bool) -> bool {
-        let Some(gossip) = &self.gossip else { return false };
+        let Some(gossip) = &self.gossip else {
+            return false;
+        };
         let whole = format!("{name}.{datacenter}");
         // It fails only if this server has left.
         gossip.force_leave(name, prune).await.unwrap_or_default()
@@ -260,7 +291,9 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
 async fn warn_of_primaries(gossip: &Gossip) {
     let (mut members, mut known) = (gossip.watch(), BTreeSet::new());
     let primaries = |members: &Members, tag| {
-        let living = members.values().filter(|member| member.status == MemberStatus::Alive);
+        let living = members
+            .values()
+            .filter(|member| member.status == MemberStatus::Alive);
         BTreeSet::from_iter(living.filter_map(|it| it.tags.get(tag).map(String::from)))
     };
     while members.changed().await.is_ok() {
@@ -282,7 +315,11 @@ async fn warn_of_primaries(gossip: &Gossip) {
 /// The addresses in this pool of the living servers of the own datacenter that are not in it.
 fn missing(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
     let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
-    let known: SortedSet<&str> = wan.iter().filter(is_alive).map(|member| &*member.name).collect();
+    let known: SortedSet<&str> = wan
+        .iter()
+        .filter(is_alive)
+        .map(|member| &*member.name)
+        .collect();
     let servers = lan.iter().filter(is_alive);
     let servers = servers.filter(|member| is_server(member));
     let missing = servers.filter_map(|member| {

@@ -27,8 +27,9 @@ pub async fn checked_registration(
     body: CatalogRegistration,
 ) -> Result<Register, HttpError> {
     let sent_service = body.service.as_ref();
-    let meta = sent_service
-        .map_or(Ok(()), |sent_service| validation::check_service_meta(&body.node, sent_service));
+    let meta = sent_service.map_or(Ok(()), |sent_service| {
+        validation::check_service_meta(&body.node, sent_service)
+    });
     let command = to_register(body, &api.config.node.datacenter)?;
     if let Err(meta) = meta {
         // Consul refuses unsuitable checks first, by the rows that are registered now.
@@ -37,7 +38,9 @@ pub async fn checked_registration(
         let service_ids: HashSet<&ServiceId> = services.iter().map(|row| &row.id).collect();
         let has_service = |id: &ServiceId| service_ids.contains(id);
         let checks = refuse_strange_checks(has_service, &command);
-        let why = checks.err().map_or_else(|| meta.to_string(), |why| why.to_string());
+        let why = checks
+            .err()
+            .map_or_else(|| meta.to_string(), |why| why.to_string());
         return Err(HttpError::internal(why));
     }
     Ok(command)
@@ -79,14 +82,25 @@ fn registration(
         return Err(HttpError::internal(messages::MUST_PROVIDE_ADDRESS));
     }
     // The single check comes last. Source: recording random/catalog5.
-    let checks: Vec<_> = body.checks.into_iter().flatten().chain(body.check).collect();
-    let mut peers: Vec<&str> = checks.iter().map(|check| check.peer_name.as_str()).collect();
+    let checks: Vec<_> = body
+        .checks
+        .into_iter()
+        .flatten()
+        .chain(body.check)
+        .collect();
+    let mut peers: Vec<&str> = checks
+        .iter()
+        .map(|check| check.peer_name.as_str())
+        .collect();
     peers.push(&body.peer_name);
     if let Some(service) = &body.service {
         check_service(service).map_err(|why| HttpError::internal(why.to_string()))?;
         peers.insert(0, &service.peer_name);
     }
-    let tags = body.service.as_ref().and_then(|service| service.tags.as_deref());
+    let tags = body
+        .service
+        .as_ref()
+        .and_then(|service| service.tags.as_deref());
     if let Some(complaint) = definition_complaint(tags, checks.len()) {
         return Err(HttpError::bad(complaint));
     }

@@ -17,7 +17,11 @@ pub async fn datacenter_maps(api: &Api) -> Result<Vec<wire::DatacenterMap>, Http
     enabled(api)?;
     // Names lack the datacenter, so that clients find them among the nodes. `rtt -wan` adds it.
     let of_node = |node: &str, coordinate| {
-        entry(&CoordinateRow { node: node.into(), segment: String::new(), coordinate })
+        entry(&CoordinateRow {
+            node: node.into(),
+            segment: String::new(),
+            coordinate,
+        })
     };
     let map = |datacenter: &str, coordinates| wire::DatacenterMap {
         datacenter: datacenter.to_owned(),
@@ -32,7 +36,10 @@ pub async fn datacenter_maps(api: &Api) -> Result<Vec<wire::DatacenterMap>, Http
     }
     if maps.is_empty() {
         let own = &api.config.node;
-        maps.push(map(&own.datacenter, vec![of_node(&own.name, Coordinate::default())]));
+        maps.push(map(
+            &own.datacenter,
+            vec![of_node(&own.name, Coordinate::default())],
+        ));
     }
     Ok(maps)
 }
@@ -62,18 +69,36 @@ pub async fn store(
 ) -> Result<(), HttpError> {
     let coordinate = coordinate(entry.coord)?;
     let node = NodeName::from(entry.node);
-    let update = CoordinateRow { node, segment: entry.segment, coordinate };
-    api.cluster.signal(Signal::Coordinate(Box::new(update)), caller).await?;
+    let update = CoordinateRow {
+        node,
+        segment: entry.segment,
+        coordinate,
+    };
+    api.cluster
+        .signal(Signal::Coordinate(Box::new(update)), caller)
+        .await?;
     Ok(())
 }
 
 /// Source: transcripts/status/paths.txt.
 fn coordinate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
     let sent = sent.ok_or(HttpError::hang_up(messages::MISSING_COORDINATE))?;
-    let vec: [f64; DIMENSIONS] =
-        sent.vec.try_into().map_err(|_| HttpError::internal(messages::INCOMPATIBLE_COORDINATE))?;
-    let wire::Coordinate { error, adjustment, height, .. } = sent;
-    let found = Coordinate { vec, error, adjustment, height };
+    let vec: [f64; DIMENSIONS] = sent
+        .vec
+        .try_into()
+        .map_err(|_| HttpError::internal(messages::INCOMPATIBLE_COORDINATE))?;
+    let wire::Coordinate {
+        error,
+        adjustment,
+        height,
+        ..
+    } = sent;
+    let found = Coordinate {
+        vec,
+        error,
+        adjustment,
+        height,
+    };
     if found.is_finite() {
         return Ok(found);
     }
@@ -84,7 +109,10 @@ fn coordinate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
 /// 401 if coordinates are off.
 pub fn enabled(api: &Api) -> Result<(), HttpError> {
     if api.config.role.disable_coordinates {
-        return Err(HttpError::new(StatusCode::UNAUTHORIZED, messages::COORDINATES_DISABLED));
+        return Err(HttpError::new(
+            StatusCode::UNAUTHORIZED,
+            messages::COORDINATES_DISABLED,
+        ));
     }
     Ok(())
 }

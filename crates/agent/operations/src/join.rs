@@ -34,13 +34,20 @@ pub async fn reach(name: &str, port: u16) -> Result<SocketAddr, ReachError> {
         format!("{name}:{port}")
     };
     let host = with_port.rsplit_once(':').map_or("", |(host, _)| host);
-    let unresolved = || ReachError::Unresolved { name: name.to_owned(), host: host.to_owned() };
+    let unresolved = || ReachError::Unresolved {
+        name: name.to_owned(),
+        host: host.to_owned(),
+    };
     if host.is_empty() {
         return Err(unresolved());
     }
     let found = timeout(REACH_TIME_MAX, lookup_host(with_port.clone())).await;
-    let Ok(Ok(addresses)) = found else { return Err(unresolved()) };
-    first_reachable(addresses.collect()).await.map_err(|failure| failure.unwrap_or_else(unresolved))
+    let Ok(Ok(addresses)) = found else {
+        return Err(unresolved());
+    };
+    first_reachable(addresses.collect())
+        .await
+        .map_err(|failure| failure.unwrap_or_else(unresolved))
 }
 
 /// The first address that accepts a connection, or else the first failure, if there is one.

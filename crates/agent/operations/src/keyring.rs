@@ -12,7 +12,10 @@ pub struct PoolOutcome {
 
 impl PoolOutcome {
     pub fn name(&self) -> String {
-        pool_name(self.report.as_ref().is_ok_and(|report| report.is_wan), &self.datacenter)
+        pool_name(
+            self.report.as_ref().is_ok_and(|report| report.is_wan),
+            &self.datacenter,
+        )
     }
 
     pub fn errors(&self) -> Vec<String> {
@@ -20,14 +23,22 @@ impl PoolOutcome {
             Ok(report) => report,
             Err(why) => return vec![format!("{} error: {why}", self.name())],
         };
-        let PoolReport { nodes, failed, silent, .. } = report;
+        let PoolReport {
+            nodes,
+            failed,
+            silent,
+            ..
+        } = report;
         let summary = match (failed, silent) {
             (0, 0) => return Vec::new(),
             (0, _) => format!("{}/{nodes} nodes reported success", nodes - silent),
             _ => format!("{failed}/{nodes} nodes reported failure"),
         };
         let of_pool = format!("{} error: {summary}", self.name());
-        let of_nodes = report.messages.iter().map(|(node, why)| format!("{node}: {why}"));
+        let of_nodes = report
+            .messages
+            .iter()
+            .map(|(node, why)| format!("{node}: {why}"));
         [of_pool].into_iter().chain(of_nodes).collect()
     }
 
@@ -41,18 +52,28 @@ impl PoolOutcome {
         let found = keys.find(|(text, _)| decode_base64(text).is_ok_and(|known| known == key));
         let (installed, used) = found.map(|(_, counts)| *counts).unwrap_or_default();
         let (count, why) = match action {
-            KeyAction::Use => (report.nodes.saturating_sub(installed), KeyError::NotInstalled),
+            KeyAction::Use => (
+                report.nodes.saturating_sub(installed),
+                KeyError::NotInstalled,
+            ),
             _ => (used, KeyError::IsPrimary),
         };
-        let text =
-            format!("{} error: {count}/{} nodes cannot follow: {why}", self.name(), report.nodes);
+        let text = format!(
+            "{} error: {count}/{} nodes cannot follow: {why}",
+            self.name(),
+            report.nodes
+        );
         Vec::from_iter((count > 0).then_some(text))
     }
 
     /// For a change: the pool, if some of its agents have confirmed it.
     pub fn change(&self) -> Option<String> {
         // A server that foresees a failure changes nothing, and reports the keys that it found.
-        let report = self.report.as_ref().ok().filter(|report| report.keys.expose().is_empty())?;
+        let report = self
+            .report
+            .as_ref()
+            .ok()
+            .filter(|report| report.keys.expose().is_empty())?;
         match report.nodes.saturating_sub(report.failed + report.silent) {
             0 => None,
             count if count == report.nodes => Some(self.name()),
@@ -62,5 +83,9 @@ impl PoolOutcome {
 }
 
 pub fn pool_name(is_wan: bool, datacenter: &str) -> String {
-    if is_wan { "WAN".to_owned() } else { format!("{datacenter} (LAN)") }
+    if is_wan {
+        "WAN".to_owned()
+    } else {
+        format!("{datacenter} (LAN)")
+    }
 }

@@ -23,20 +23,27 @@ pub const DEFINITION_BYTES_MAX: usize = 64 << 10;
 /// If it has an id already, or the cluster refuses it.
 pub async fn store_new(api: &Api, query: PreparedQuery, write: Write) -> Result<String, HttpError> {
     if !query.id.is_empty() {
-        return Err(HttpError::internal("ID must be empty when creating a new prepared query"));
+        return Err(HttpError::internal(
+            "ID must be empty when creating a new prepared query",
+        ));
     }
     let id = random_uuid().to_string();
-    let row = PreparedRow::from(PreparedQuery { id: id.clone(), ..query });
-    propose(api, PreparedCommand::Create(row.into()), write).await.map(|()| id)
+    let row = PreparedRow::from(PreparedQuery {
+        id: id.clone(),
+        ..query
+    });
+    propose(api, PreparedCommand::Create(row.into()), write)
+        .await
+        .map(|()| id)
 }
 
 /// # Errors
 /// If the cluster refuses the command.
 pub async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Result<(), HttpError> {
     match api.cluster.propose(Command::Prepared(command), write).await {
-        Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
-            Err(HttpError::internal("prepared queries need this version on all servers"))
-        }
+        Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => Err(
+            HttpError::internal("prepared queries need this version on all servers"),
+        ),
         Ok(Outcome::Refused(Refusal::Invalid(why))) if is_over_limit(&why) => {
             Err(HttpError::bad(why))
         }
@@ -52,10 +59,24 @@ pub async fn definitions(
     read: PreparedRead,
     options: &Options,
 ) -> Result<(Vec<PreparedQuery>, Meta), HttpError> {
-    let rows = api.read(query::prepared(read), options).await.map_err(HttpError::with_meta)?;
+    let rows = api
+        .read(query::prepared(read), options)
+        .await
+        .map_err(HttpError::with_meta)?;
     let meta = api.meta(rows.shared(), options);
-    let queries = rows.as_ref().map_err(refused)?.iter().map(PreparedRow::query).collect();
-    Ok((queries, Meta { effective: Some(options.read.consistency), ..meta }))
+    let queries = rows
+        .as_ref()
+        .map_err(refused)?
+        .iter()
+        .map(PreparedRow::query)
+        .collect();
+    Ok((
+        queries,
+        Meta {
+            effective: Some(options.read.consistency),
+            ..meta
+        },
+    ))
 }
 
 /// Lets a server run a query.
@@ -68,7 +89,11 @@ pub async fn run(
     consistency: Consistency,
     caller: Caller,
 ) -> Result<Execution, HttpError> {
-    match api.cluster.call(ServerCall::Execute(request.into(), consistency), caller).await? {
+    match api
+        .cluster
+        .call(ServerCall::Execute(request.into(), consistency), caller)
+        .await?
+    {
         CallOutcome::Executed(found) => found.map_err(|why| refused(&why)),
         _ => Err(ClusterError::UnknownRequest.into()),
     }
@@ -80,7 +105,11 @@ pub fn meta_of(found: &Execution, index: u64, consistency: Consistency) -> Meta 
         last_contact_ms: found.last_contact_ms.unwrap_or_default(),
     };
     let (effective, is_filtered) = (Some(consistency), found.is_filtered);
-    Meta { effective, is_filtered, ..Meta::new(index, contact, consistency) }
+    Meta {
+        effective,
+        is_filtered,
+        ..Meta::new(index, contact, consistency)
+    }
 }
 
 /// The error for a query that is missing, denied or invalid.

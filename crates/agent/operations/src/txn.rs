@@ -31,8 +31,12 @@ fn subject(op: &wire::TxnOp) -> Option<(&str, &'static str, &str)> {
     Some(match op {
         wire::TxnOp { kv: Some(op), .. } => (&op.verb, "key", &op.key),
         wire::TxnOp { node: Some(op), .. } => (&op.verb, "node", &op.node.node),
-        wire::TxnOp { service: Some(op), .. } => (&op.verb, "service", &op.service.id),
-        wire::TxnOp { check: Some(op), .. } => (&op.verb, "check", &op.check.check_id),
+        wire::TxnOp {
+            service: Some(op), ..
+        } => (&op.verb, "service", &op.service.id),
+        wire::TxnOp {
+            check: Some(op), ..
+        } => (&op.verb, "check", &op.check.check_id),
         _ => return None,
     })
 }
@@ -42,8 +46,12 @@ fn subject(op: &wire::TxnOp) -> Option<(&str, &'static str, &str)> {
 /// # Errors
 /// If the cluster cannot answer.
 pub async fn answer_bytes(api: &Api, write: &Write, ops: &[TxnOp]) -> Result<usize, HttpError> {
-    let reads =
-        |op: &&TxnOp| matches!(op, TxnOp::Kv(KvOp::Get(_) | KvOp::GetOr(_) | KvOp::GetTree(_)));
+    let reads = |op: &&TxnOp| {
+        matches!(
+            op,
+            TxnOp::Kv(KvOp::Get(_) | KvOp::GetOr(_) | KvOp::GetTree(_))
+        )
+    };
     let reads: Vec<TxnOp> = ops.iter().filter(reads).cloned().collect();
     if reads.is_empty() {
         return Ok(0);
@@ -80,7 +88,11 @@ pub struct TxnOperations {
 
 impl TxnOperations {
     pub fn of(ops: Vec<wire::TxnOp>, datacenter: &str) -> TxnOperations {
-        let mut plan = TxnOperations { ops: Vec::new(), refused: Vec::new(), writes: false };
+        let mut plan = TxnOperations {
+            ops: Vec::new(),
+            refused: Vec::new(),
+            writes: false,
+        };
         // An empty operation does nothing and has no number.
         let present = ops.into_iter().filter_map(|op| to_op(op, datacenter));
         for (number, (writes, op)) in present.enumerate() {
@@ -126,7 +138,11 @@ fn to_op(sent: wire::TxnOp, datacenter: &str) -> Option<PlannedOp> {
 /// A KV operation with an unknown verb counts as a read, as in Consul.
 fn kv_op(op: wire::KvOp) -> PlannedOp {
     let key = Key::from(op.key.as_str());
-    let set = KvSet { key: key.clone(), value: op.value.0, flags: op.flags };
+    let set = KvSet {
+        key: key.clone(),
+        value: op.value.0,
+        flags: op.flags,
+    };
     let index = Index(op.index);
     let write = |command| (true, KvOp::Write(command));
     let (writes, planned) = match op.verb.as_str() {
@@ -140,13 +156,29 @@ fn kv_op(op: wire::KvOp) -> PlannedOp {
         "get" => (false, KvOp::Get(key.clone())),
         "get-or-empty" => {
             let (flags, session) = (op.flags, op.session);
-            (false, KvOp::GetOr(MissingKv { key: key.clone(), flags, session, index }))
+            (
+                false,
+                KvOp::GetOr(MissingKv {
+                    key: key.clone(),
+                    flags,
+                    session,
+                    index,
+                }),
+            )
         }
         "get-tree" => (false, KvOp::GetTree(key.clone())),
         "check-index" => (false, KvOp::CheckIndex(key.clone(), index)),
         "check-session" => (false, KvOp::CheckSession(key.clone(), op.session)),
         "check-not-exists" => (false, KvOp::CheckNotExists(key.clone())),
-        other => return (false, Err(OpError::UnknownVerb { noun: "KV", verb: other.to_owned() })),
+        other => {
+            return (
+                false,
+                Err(OpError::UnknownVerb {
+                    noun: "KV",
+                    verb: other.to_owned(),
+                }),
+            );
+        }
     };
     if let Err(why) = validation::check_tenancy(&op.namespace, &op.partition, "") {
         return (writes, Err(why.into()));
@@ -164,7 +196,10 @@ fn verb(text: &str, noun: &'static str) -> Result<Verb, OpError> {
         "cas" => Ok(Verb::Cas),
         "delete" => Ok(Verb::Delete),
         "delete-cas" => Ok(Verb::DeleteCas),
-        other => Err(OpError::UnknownVerb { noun, verb: other.to_owned() }),
+        other => Err(OpError::UnknownVerb {
+            noun,
+            verb: other.to_owned(),
+        }),
     }
 }
 
@@ -174,7 +209,10 @@ fn node_op(text: &str, node: Node, datacenter: &str) -> Result<TxnOp, OpError> {
         validation::check_node(&node.node, &node.id)?;
     }
     validation::check_tenancy("", &node.partition, &node.peer_name)?;
-    let row = NodeRow { datacenter: datacenter.to_owned(), ..node.into() };
+    let row = NodeRow {
+        datacenter: datacenter.to_owned(),
+        ..node.into()
+    };
     Ok(TxnOp::Node(verb, Box::new(row)))
 }
 
@@ -207,5 +245,8 @@ fn check_op(text: &str, mut check: HealthCheck) -> Result<TxnOp, OpError> {
 }
 
 pub fn error((number, why): &(usize, String)) -> wire::TxnError {
-    wire::TxnError { op_index: u64::try_from(*number).unwrap_or(u64::MAX), what: why.clone() }
+    wire::TxnError {
+        op_index: u64::try_from(*number).unwrap_or(u64::MAX),
+        what: why.clone(),
+    }
 }

@@ -29,7 +29,11 @@ pub enum RegistrationError {
     #[error("{}", messages::errors(.0))]
     Fields(Vec<String>),
     #[error("{}", messages::invalid_meta_of_service(node, service, complaint))]
-    Metadata { node: String, service: String, complaint: String },
+    Metadata {
+        node: String,
+        service: String,
+        complaint: String,
+    },
     #[error("Invalid Namespace: {}", messages::NAMESPACES_OTHER_EDITION)]
     Namespace,
     #[error("Invalid Partition: {}", messages::PARTITIONS_OTHER_EDITION)]
@@ -72,7 +76,10 @@ pub fn check_name_and_address(service: &NodeService) -> Result<(), RegistrationE
 
 /// Checks the metadata of a service of `node`.
 pub fn check_service_meta(node: &str, service: &NodeService) -> Result<(), RegistrationError> {
-    service.meta.as_ref().map_or(Ok(()), |meta| check_meta(node, service, meta))
+    service
+        .meta
+        .as_ref()
+        .map_or(Ok(()), |meta| check_meta(node, service, meta))
 }
 
 /// The same for a service of a Consul agent, which may have one reserved key.
@@ -86,9 +93,19 @@ pub fn check_agent_service_meta(
 }
 
 fn check_meta(node: &str, service: &NodeService, meta: &TextMap) -> Result<(), RegistrationError> {
-    let Some(complaint) = metadata::complaint(meta) else { return Ok(()) };
-    let id = if service.id.is_empty() { &service.service } else { &service.id };
-    Err(RegistrationError::Metadata { node: node.to_owned(), service: id.clone(), complaint })
+    let Some(complaint) = metadata::complaint(meta) else {
+        return Ok(());
+    };
+    let id = if service.id.is_empty() {
+        &service.service
+    } else {
+        &service.id
+    };
+    Err(RegistrationError::Metadata {
+        node: node.to_owned(),
+        service: id.clone(),
+        complaint,
+    })
 }
 
 /// Refuses namespaces, partitions and peers: the row would otherwise be written to the default

@@ -25,7 +25,11 @@ pub async fn run(
     limit: Duration,
     take: impl FnMut(&[u8]) + Send,
 ) -> io::Result<Option<ExitStatus>> {
-    let stdin = if input.is_empty() { Stdio::null() } else { Stdio::piped() };
+    let stdin = if input.is_empty() {
+        Stdio::null()
+    } else {
+        Stdio::piped()
+    };
     run_with_stdin(command, stdin, input, limit, take).await
 }
 
@@ -84,7 +88,10 @@ async fn start_and_wait(
     let child = without_leaking_pipes(|| command.process_group(0).kill_on_drop(true).spawn())?;
     // The command holds the writing end of the pipe, which must close with the program.
     drop(command);
-    let id = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
+    let id = child
+        .id()
+        .and_then(|id| i32::try_from(id).ok())
+        .and_then(Pid::from_raw);
     let mut group = Group { child, id };
     let ended = timeout(limit, group.finish(input, output, take)).await;
     match ended {

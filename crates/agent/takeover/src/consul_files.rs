@@ -63,7 +63,11 @@ impl ConsulFiles {
         config: &RuntimeConfig,
         snapshot: SerfSnapshot,
     ) -> Result<ConsulFiles, TakeoverError> {
-        let mut reader = Reader { dir, warnings: Vec::new(), faults: Vec::new() };
+        let mut reader = Reader {
+            dir,
+            warnings: Vec::new(),
+            faults: Vec::new(),
+        };
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
         let reports = reader.folder(REPORTS_DIR, registrations::report, "")?;
@@ -74,10 +78,22 @@ impl ConsulFiles {
         let remedy = "Move it out of the data directory, and repeat its registration";
         let has_tokens = config.security.acl_token_persistence;
         let files = ConsulFiles {
-            node_id: if config.node.id.is_empty() { reader.node_id()? } else { None },
+            node_id: if config.node.id.is_empty() {
+                reader.node_id()?
+            } else {
+                None
+            },
             snapshot,
-            keyring: if config.join.disable_keyring_file { None } else { reader.keyring()? },
-            tokens: if has_tokens { reader.tokens()? } else { BTreeMap::new() },
+            keyring: if config.join.disable_keyring_file {
+                None
+            } else {
+                reader.keyring()?
+            },
+            tokens: if has_tokens {
+                reader.tokens()?
+            } else {
+                BTreeMap::new()
+            },
             services: reader.folder(SERVICES_DIR, registrations::service, remedy)?,
             checks: reader.folder(CHECKS_DIR, registrations::check, remedy)?,
             reports,
@@ -140,12 +156,17 @@ impl Reader<'_> {
         let file = self.dir.join(NODE_ID_FILE);
         let remedy = "Set node_id to this node's ID in the catalog";
         let Some(bytes) = read_file(&file)? else {
-            self.warnings.push(format!("{file:?} is missing, so the ID may change. {remedy}"));
+            self.warnings.push(format!(
+                "{file:?} is missing, so the ID may change. {remedy}"
+            ));
             return Ok(None);
         };
-        let id = text::read(&bytes).ok().and_then(|text| Uuid::try_parse(text.trim()).ok());
+        let id = text::read(&bytes)
+            .ok()
+            .and_then(|text| Uuid::try_parse(text.trim()).ok());
         if id.is_none() {
-            self.faults.push(format!("{file:?} does not contain a UUID. {remedy}"));
+            self.faults
+                .push(format!("{file:?} does not contain a UUID. {remedy}"));
         }
         Ok(id)
     }
@@ -161,10 +182,13 @@ impl Reader<'_> {
 
     fn tokens(&mut self) -> io::Result<BTreeMap<String, String>> {
         let (file, mut tokens) = (self.dir.join(TOKENS_FILE), BTreeMap::new());
-        let Some(bytes) = read_file(&file)? else { return Ok(tokens) };
+        let Some(bytes) = read_file(&file)? else {
+            return Ok(tokens);
+        };
         // The error of the parser could quote a token.
-        let saved: Option<BTreeMap<String, String>> =
-            text::read(&bytes).ok().and_then(|text| serde_json::from_str(&text).ok());
+        let saved: Option<BTreeMap<String, String>> = text::read(&bytes)
+            .ok()
+            .and_then(|text| serde_json::from_str(&text).ok());
         let Some(saved) = saved else {
             self.faults.push(format!(
                 "{file:?} is damaged. Move it out of the data directory, and set the tokens again"
@@ -191,7 +215,10 @@ impl Reader<'_> {
     ) -> io::Result<Vec<(Digest, T)>> {
         let mut found = Vec::new();
         for file in list(&self.dir.join(folder))? {
-            if [REPORTS_DIR, DEFAULTS_DIR].iter().any(|known| file.ends_with(known)) {
+            if [REPORTS_DIR, DEFAULTS_DIR]
+                .iter()
+                .any(|known| file.ends_with(known))
+            {
                 continue;
             }
             if file.is_dir() {
@@ -199,13 +226,19 @@ impl Reader<'_> {
                 continue;
             }
             if file.extension().is_some_and(|extension| extension == "tmp") {
-                self.warnings.push(format!("{file:?} is skipped: Consul has not finished it"));
+                self.warnings
+                    .push(format!("{file:?} is skipped: Consul has not finished it"));
                 continue;
             }
             // A rehearsal reads while Consul's agent runs.
-            let (modified, Some(bytes)) = (modified(&file), read_file(&file)?) else { continue };
+            let (modified, Some(bytes)) = (modified(&file), read_file(&file)?) else {
+                continue;
+            };
             match decode(&bytes) {
-                Ok(Decoded { item, unknown_field }) => {
+                Ok(Decoded {
+                    item,
+                    unknown_field,
+                }) => {
                     self.warnings.extend(unknown_field.map(|why| {
                         format!("a setting in {file:?} has no effect in Tribune: {why}")
                     }));
@@ -213,11 +246,16 @@ impl Reader<'_> {
                         Digest::of(&[&bytes[..], &modified.as_nanos().to_be_bytes()].concat());
                     found.push((modified, digest, item));
                 }
-                Err(why) => self.faults.push(format!("{file:?} is damaged: {why}. {remedy}")),
+                Err(why) => self
+                    .faults
+                    .push(format!("{file:?} is damaged: {why}. {remedy}")),
             }
         }
         found.order_by_key(|(modified, ..)| *modified);
-        Ok(found.into_iter().map(|(_, digest, item)| (digest, item)).collect())
+        Ok(found
+            .into_iter()
+            .map(|(_, digest, item)| (digest, item))
+            .collect())
     }
 }
 
@@ -231,12 +269,18 @@ fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
             Ok(paths)
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(io::Error::new(error.kind(), format!("cannot list {dir:?}: {error}"))),
+        Err(error) => Err(io::Error::new(
+            error.kind(),
+            format!("cannot list {dir:?}: {error}"),
+        )),
     }
 }
 
 /// When a file was written, since the Unix epoch; zero if that is not known.
 fn modified(file: &Path) -> Duration {
-    let time = fs::metadata(file).and_then(|metadata| metadata.modified()).ok();
-    time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default()
+    let time = fs::metadata(file)
+        .and_then(|metadata| metadata.modified())
+        .ok();
+    time.and_then(|time| time.duration_since(UNIX_EPOCH).ok())
+        .unwrap_or_default()
 }

@@ -33,7 +33,11 @@ pub struct Report {
 
 impl Report {
     pub fn log(&self) {
-        let Report { services, checks, warnings } = self;
+        let Report {
+            services,
+            checks,
+            warnings,
+        } = self;
         tracing::info!(
             services,
             checks,
@@ -68,7 +72,16 @@ pub fn convert(
     own_dir: &Path,
     config: &RuntimeConfig,
 ) -> Result<(Vec<StagedFile>, Report), TakeoverError> {
-    let ConsulFiles { snapshot, keyring, tokens, services, checks, reports, warnings, .. } = files;
+    let ConsulFiles {
+        snapshot,
+        keyring,
+        tokens,
+        services,
+        checks,
+        reports,
+        warnings,
+        ..
+    } = files;
     let token_digest =
         |(kind, secret): (&String, &String)| (kind.clone(), Digest::of(secret.as_bytes()));
     let mut record = Record {
@@ -80,20 +93,31 @@ pub fn convert(
     let mut import = Import::default();
     for (digest, mut service) in services {
         service.is_new = earlier.services.get(&service.definition.id) != Some(&digest);
-        record.services.insert(service.definition.id.clone(), digest);
+        record
+            .services
+            .insert(service.definition.id.clone(), digest);
         import.services.push(service);
     }
     for (digest, mut check) in checks {
         check.is_new = earlier.checks.get(&check.definition.check_id) != Some(&digest);
-        record.checks.insert(check.definition.check_id.clone(), digest);
+        record
+            .checks
+            .insert(check.definition.check_id.clone(), digest);
         import.checks.push(check);
     }
     import.reports = reports.into_iter().map(|(_, report)| report).collect();
-    import.removed_services =
-        removed(&earlier.services, &record.services).map(Into::into).collect();
-    import.removed_checks = removed(&earlier.checks, &record.checks).map(Into::into).collect();
+    import.removed_services = removed(&earlier.services, &record.services)
+        .map(Into::into)
+        .collect();
+    import.removed_checks = removed(&earlier.checks, &record.checks)
+        .map(Into::into)
+        .collect();
     let mut report = Report {
-        services: import.services.iter().filter(|service| service.is_new).count(),
+        services: import
+            .services
+            .iter()
+            .filter(|service| service.is_new)
+            .count(),
         checks: import.checks.iter().filter(|check| check.is_new).count(),
         warnings,
     };
@@ -101,10 +125,15 @@ pub fn convert(
         import.merge(&read_file(&own_dir.join(REGISTRATIONS_FILE))?.unwrap_or_default())?;
     report.warnings.extend(warnings_of(&merged));
 
-    let mut staged =
-        vec![(REGISTRATIONS_FILE.to_owned(), merged.file), json(RECORD_FILE, &record)?];
+    let mut staged = vec![
+        (REGISTRATIONS_FILE.to_owned(), merged.file),
+        json(RECORD_FILE, &record)?,
+    ];
     if let Some(last_write) = snapshot.modified_unix_time {
-        let now = Heartbeat { unix_time: unix_time(), uptime: since_boot() };
+        let now = Heartbeat {
+            unix_time: unix_time(),
+            uptime: since_boot(),
+        };
         let heartbeat = Heartbeat::assumed(last_write, now);
         staged.push((HEARTBEAT_FILE.to_owned(), heartbeat.encode().into_bytes()));
     }
@@ -130,12 +159,21 @@ fn removed<'a>(
     earlier: &'a BTreeMap<String, Digest>,
     current: &BTreeMap<String, Digest>,
 ) -> impl Iterator<Item = &'a str> {
-    earlier.keys().filter(|name| !current.contains_key(*name)).map(String::as_str)
+    earlier
+        .keys()
+        .filter(|name| !current.contains_key(*name))
+        .map(String::as_str)
 }
 
 fn warnings_of(merged: &Merged) -> impl Iterator<Item = String> {
-    let services = merged.deregistered_services.iter().map(|id| format!("service \"{id}\""));
-    let checks = merged.deregistered_checks.iter().map(|id| format!("check \"{id}\""));
+    let services = merged
+        .deregistered_services
+        .iter()
+        .map(|id| format!("service \"{id}\""));
+    let checks = merged
+        .deregistered_checks
+        .iter()
+        .map(|id| format!("check \"{id}\""));
     services.chain(checks).map(|item| {
         format!(
             "{item} is not taken over: it was deregistered while Tribune ran here, and has not \
@@ -146,7 +184,9 @@ fn warnings_of(merged: &Merged) -> impl Iterator<Item = String> {
 
 fn own_tokens(own_dir: &Path) -> Result<BTreeMap<String, String>, TakeoverError> {
     let file = own_dir.join(TOKENS_FILE);
-    let Some(bytes) = read_file(&file)? else { return Ok(BTreeMap::new()) };
+    let Some(bytes) = read_file(&file)? else {
+        return Ok(BTreeMap::new());
+    };
     serde_json::from_slice(&bytes).map_err(|_| TakeoverError::OwnFile(file, "set the tokens again"))
 }
 

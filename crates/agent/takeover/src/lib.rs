@@ -73,7 +73,9 @@ impl Takeover {
         // The operator may have deleted Consul's files since.
         let is_taken_over = dir.join(OWN_DIR).join(RECORD_FILE).exists();
         let can_begin = !config.role.server && CONSUL_CLIENT_FILES.into_iter().any(has);
-        (is_taken_over || can_begin).then(|| Takeover { consul_dir: dir.clone() })
+        (is_taken_over || can_begin).then(|| Takeover {
+            consul_dir: dir.clone(),
+        })
     }
 
     /// Moves the data directory to the subdirectory, and defaults to the gossip label of Consul.
@@ -96,7 +98,9 @@ impl Takeover {
     ) -> Result<Option<Report>, TakeoverError> {
         let own_dir = self.own_dir();
         staging::finish(&own_dir)?;
-        let Some((earlier, snapshot)) = self.pending_import()? else { return Ok(None) };
+        let Some((earlier, snapshot)) = self.pending_import()? else {
+            return Ok(None);
+        };
         self.refuse_running_agent(config, &snapshot)?;
         // The agent may have written more before it stopped.
         let snapshot = SerfSnapshot::read(&self.consul_dir)?;
@@ -113,7 +117,9 @@ impl Takeover {
     /// # Errors
     /// If a file cannot be used.
     pub fn rehearse(&self, config: &RuntimeConfig) -> Result<Vec<String>, TakeoverError> {
-        let Some((_, snapshot)) = self.pending_import()? else { return Ok(Vec::new()) };
+        let Some((_, snapshot)) = self.pending_import()? else {
+            return Ok(Vec::new());
+        };
         Ok(ConsulFiles::read(&self.consul_dir, config, snapshot)?.warnings)
     }
 
@@ -139,9 +145,15 @@ impl Takeover {
         let is_in_use = |address: &SocketAddr| {
             UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
         };
-        let addresses = [snapshot.address_of(&config.node.name), config.network.serf_lan];
+        let addresses = [
+            snapshot.address_of(&config.node.name),
+            config.network.serf_lan,
+        ];
         match addresses.into_iter().flatten().find(is_in_use) {
-            Some(address) => Err(TakeoverError::Running { dir: self.consul_dir.clone(), address }),
+            Some(address) => Err(TakeoverError::Running {
+                dir: self.consul_dir.clone(),
+                address,
+            }),
             None => Ok(()),
         }
     }
@@ -149,7 +161,11 @@ impl Takeover {
 
 /// True if the configured directory is the subdirectory of one that was taken over.
 pub fn has_taken_over(config: &RuntimeConfig) -> bool {
-    config.role.data_dir.as_ref().is_some_and(|dir| !config.dev && dir.join(RECORD_FILE).exists())
+    config
+        .role
+        .data_dir
+        .as_ref()
+        .is_some_and(|dir| !config.dev && dir.join(RECORD_FILE).exists())
 }
 
 /// The longest file that is read. Serf's snapshot has about 50 bytes for each agent.

@@ -27,7 +27,9 @@ impl Record {
     /// None before the first import.
     pub fn read(own_dir: &Path) -> Result<Option<Record>, TakeoverError> {
         let file = own_dir.join(RECORD_FILE);
-        let Some(bytes) = read_file(&file)? else { return Ok(None) };
+        let Some(bytes) = read_file(&file)? else {
+            return Ok(None);
+        };
         serde_json::from_slice(&bytes)
             .map_err(|_| TakeoverError::OwnFile(file, "import all of Consul's files again"))
     }

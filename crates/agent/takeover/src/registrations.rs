@@ -67,16 +67,29 @@ struct ReportFile {
 }
 
 /// Fields that an agent works out by itself, each after the JSON pointer of its object.
-const DERIVED_FIELDS: [(&str, &str); 3] =
-    [("", "Source"), ("/ChkType", "ProxyHTTP"), ("/ChkType", "ProxyGRPC")];
+const DERIVED_FIELDS: [(&str, &str); 3] = [
+    ("", "Source"),
+    ("/ChkType", "ProxyHTTP"),
+    ("/ChkType", "ProxyGRPC"),
+];
 
 pub fn service(bytes: &[u8]) -> Result<Decoded<ImportedService>, FormatError> {
-    let Decoded { item, unknown_field } = decode(bytes)?;
-    let ServiceFile { token, service, locally_registered_as_sidecar } = item;
+    let Decoded {
+        item,
+        unknown_field,
+    } = decode(bytes)?;
+    let ServiceFile {
+        token,
+        service,
+        locally_registered_as_sidecar,
+    } = item;
     if service.id.is_empty() || service.service.is_empty() {
         return Err(FormatError::Missing("service with an ID and a name"));
     }
-    let parent = service.id.strip_suffix(SIDECAR_SUFFIX).filter(|_| locally_registered_as_sidecar);
+    let parent = service
+        .id
+        .strip_suffix(SIDECAR_SUFFIX)
+        .filter(|_| locally_registered_as_sidecar);
     let sidecar_of = parent.map(Into::into);
     let definition = ServiceDefinition {
         kind: service.kind,
@@ -99,16 +112,32 @@ pub fn service(bytes: &[u8]) -> Result<Decoded<ImportedService>, FormatError> {
         connect: Some(service.connect).filter(|connect| connect.native),
         ai: service.ai,
     };
-    Ok(Decoded { item: ImportedService { definition, sidecar_of, is_new: true }, unknown_field })
+    Ok(Decoded {
+        item: ImportedService {
+            definition,
+            sidecar_of,
+            is_new: true,
+        },
+        unknown_field,
+    })
 }
 
 pub fn check(bytes: &[u8]) -> Result<Decoded<ImportedCheck>, FormatError> {
-    let Decoded { item: CheckFile { token, check, definition }, unknown_field } = decode(bytes)?;
+    let Decoded {
+        item: CheckFile {
+            token,
+            check,
+            definition,
+        },
+        unknown_field,
+    } = decode(bytes)?;
     if check.check_id.is_empty() {
         return Err(FormatError::Missing("check with an ID"));
     }
     let is_maintenance = check.check_id == messages::NODE_MAINTENANCE_CHECK
-        || check.check_id.starts_with(messages::SERVICE_MAINTENANCE_CHECK);
+        || check
+            .check_id
+            .starts_with(messages::SERVICE_MAINTENANCE_CHECK);
     if definition.is_none() && !is_maintenance {
         return Err(FormatError::Missing("definition of its check"));
     }
@@ -119,19 +148,44 @@ pub fn check(bytes: &[u8]) -> Result<Decoded<ImportedCheck>, FormatError> {
         ..definition.unwrap_or_default()
     };
     let (service, token) = (check.service_id.as_str().into(), token.as_str().into());
-    let item = ImportedCheck { definition, service, token, is_maintenance, is_new: true };
-    Ok(Decoded { item, unknown_field })
+    let item = ImportedCheck {
+        definition,
+        service,
+        token,
+        is_maintenance,
+        is_new: true,
+    };
+    Ok(Decoded {
+        item,
+        unknown_field,
+    })
 }
 
 pub fn report(bytes: &[u8]) -> Result<Decoded<TtlReport>, FormatError> {
-    let Decoded { item, unknown_field } = decode(bytes)?;
-    let ReportFile { check_id, status, output, expires } = item;
+    let Decoded {
+        item,
+        unknown_field,
+    } = decode(bytes)?;
+    let ReportFile {
+        check_id,
+        status,
+        output,
+        expires,
+    } = item;
     let status = CheckStatus::from(status.as_str());
     if check_id.is_empty() || matches!(status, CheckStatus::Other(_)) {
         return Err(FormatError::Missing("check ID with a status"));
     }
     let (check, expires_wall_ms) = (check_id.as_str().into(), expires.saturating_mul(1000));
-    Ok(Decoded { item: TtlReport { check, status, output, expires_wall_ms }, unknown_field })
+    Ok(Decoded {
+        item: TtlReport {
+            check,
+            status,
+            output,
+            expires_wall_ms,
+        },
+        unknown_field,
+    })
 }
 
 fn decode<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<Decoded<T>, FormatError> {
@@ -143,7 +197,10 @@ fn decode<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<Decoded<T>, For
     }
     let item = from_value(json.clone(), Unknown::Ignore)?;
     remove_empty_fields(&mut json);
-    Ok(Decoded { item, unknown_field: from_value::<T>(json, Unknown::Refuse).err() })
+    Ok(Decoded {
+        item,
+        unknown_field: from_value::<T>(json, Unknown::Refuse).err(),
+    })
 }
 
 /// Consul also writes the fields of features that are not in use.

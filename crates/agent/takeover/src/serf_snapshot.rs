@@ -33,18 +33,31 @@ pub struct SerfSnapshot {
 impl SerfSnapshot {
     pub fn read(consul_dir: &Path) -> io::Result<SerfSnapshot> {
         let file = consul_dir.join(SNAPSHOT_FILE);
-        let Some(bytes) = read_file(&file)? else { return Ok(SerfSnapshot::default()) };
+        let Some(bytes) = read_file(&file)? else {
+            return Ok(SerfSnapshot::default());
+        };
         let modified_unix_time = file.metadata()?.modified()?.duration_since(UNIX_EPOCH).ok();
-        Ok(SerfSnapshot { modified_unix_time, ..SerfSnapshot::parse(&bytes) })
+        Ok(SerfSnapshot {
+            modified_unix_time,
+            ..SerfSnapshot::parse(&bytes)
+        })
     }
 
     fn parse(bytes: &[u8]) -> SerfSnapshot {
-        let mut snapshot = SerfSnapshot { digest: Some(Digest::of(bytes)), ..Default::default() };
+        let mut snapshot = SerfSnapshot {
+            digest: Some(Digest::of(bytes)),
+            ..Default::default()
+        };
         let text = String::from_utf8_lossy(bytes);
         // An agent that is killed may leave half of a line.
-        let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        let lines = text
+            .split_inclusive('\n')
+            .filter(|line| line.ends_with('\n'));
         for (number, line) in (1..).zip(lines) {
-            if snapshot.apply(number, line.trim_start_matches('\u{feff}').trim()).is_none() {
+            if snapshot
+                .apply(number, line.trim_start_matches('\u{feff}').trim())
+                .is_none()
+            {
                 snapshot.unknown_line.get_or_insert(number);
             }
         }
@@ -83,7 +96,11 @@ impl SerfSnapshot {
         let others = self.agents.iter().filter(|(name, _)| *name != own_name);
         let mut others: Vec<_> = others.map(|(_, agent)| *agent).collect();
         others.order();
-        others.into_iter().rev().map(|(_, address)| address).collect()
+        others
+            .into_iter()
+            .rev()
+            .map(|(_, address)| address)
+            .collect()
     }
 }
 
@@ -103,10 +120,20 @@ mod tests {
         let start = "\u{feff}alive: me 10.0.0.1:1\r\nalive: a b 10.0.0.2:1\nalive: c [::1]:1\n";
         assert_eq!(others(start), ["[::1]:1", "10.0.0.2:1"]);
         assert_eq!(others(&format!("{start}not-alive: a b\n")), ["[::1]:1"]);
-        assert_eq!(others(&format!("{start}leave\nalive: d 10.0.0.4:1\n")), ["10.0.0.4:1"]);
-        assert_eq!(others("alive: a 10.0.0.2:83"), [""; 0], "the line is incomplete");
+        assert_eq!(
+            others(&format!("{start}leave\nalive: d 10.0.0.4:1\n")),
+            ["10.0.0.4:1"]
+        );
+        assert_eq!(
+            others("alive: a 10.0.0.2:83"),
+            [""; 0],
+            "the line is incomplete"
+        );
         assert!(SerfSnapshot::parse(b"leave\nclock: 3\n").has_left);
-        assert_eq!(SerfSnapshot::parse(b"clock: 1\n# note\nalive: x\n?\n").unknown_line, Some(3));
+        assert_eq!(
+            SerfSnapshot::parse(b"clock: 1\n# note\nalive: x\n?\n").unknown_line,
+            Some(3)
+        );
     }
 
     proptest! {

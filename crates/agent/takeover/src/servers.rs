@@ -33,7 +33,12 @@ fn judge(members: &Members) -> Result<(), ConsulServers> {
     if servers.is_empty() || !servers.iter().all(|server| is_consul(server)) {
         return Ok(());
     }
-    Err(ConsulServers(servers.iter().map(|server| server.name.to_string()).collect()))
+    Err(ConsulServers(
+        servers
+            .iter()
+            .map(|server| server.name.to_string())
+            .collect(),
+    ))
 }
 
 #[cfg(test)]
@@ -48,8 +53,17 @@ mod tests {
         let agent = |name, role, build| member(name, address, &[("role", role), ("build", build)]);
         let old = || agent("old", "consul", "1.8.7:abc");
         let refused = Err(ConsulServers(vec!["old".to_owned()]));
-        assert_eq!(judge(&[old(), agent("standby", "node", "1:tribune")].into()), refused);
-        assert_eq!(judge(&[old(), agent("new", "consul", "1:tribune")].into()), Ok(()));
-        assert_eq!(judge(&[agent("client", "node", "1.8.7:abc")].into()), Ok(()));
+        assert_eq!(
+            judge(&[old(), agent("standby", "node", "1:tribune")].into()),
+            refused
+        );
+        assert_eq!(
+            judge(&[old(), agent("new", "consul", "1:tribune")].into()),
+            Ok(())
+        );
+        assert_eq!(
+            judge(&[agent("client", "node", "1.8.7:abc")].into()),
+            Ok(())
+        );
     }
 }

@@ -65,7 +65,14 @@ mod tests {
         finish(dir).unwrap();
 
         // A crash before the commit.
-        commit(dir, &[("c".to_owned(), Vec::new()), ("a".to_owned(), "lost".into())]).unwrap();
+        commit(
+            dir,
+            &[
+                ("c".to_owned(), Vec::new()),
+                ("a".to_owned(), "lost".into()),
+            ],
+        )
+        .unwrap();
         fs::rename(dir.join(COMMITTED), dir.join(INCOMPLETE)).unwrap();
         finish(dir).unwrap();
         assert_eq!(contents(dir), ["old", "old"]);

@@ -82,15 +82,24 @@ impl Node {
     }
 
     fn let_consul_run(&self) {
-        self.edit("serf/local.snapshot", "\nclock: 1\n", "\nclock: 1\nclock: 2\n");
+        self.edit(
+            "serf/local.snapshot",
+            "\nclock: 1\n",
+            "\nclock: 1\nclock: 2\n",
+        );
     }
 
     /// The warnings, if there was an import.
     fn import(&self) -> Result<Option<Vec<String>>, String> {
         let takeover = Takeover::find(&self.config).unwrap();
-        let options = DataDirOptions { is_client: true, ..DataDirOptions::default() };
+        let options = DataDirOptions {
+            is_client: true,
+            ..DataDirOptions::default()
+        };
         let mut dir = DataDir::open(&takeover.own_dir(), &options).unwrap();
-        let report = takeover.import(&self.config, &mut dir).map_err(|error| error.to_string())?;
+        let report = takeover
+            .import(&self.config, &mut dir)
+            .map_err(|error| error.to_string())?;
         Ok(report.map(|report| report.warnings))
     }
 
@@ -103,22 +112,32 @@ impl Node {
         };
         let file = self.read(&format!("tribune/{REGISTRATIONS_FILE}"));
         let core = AgentCore::new(settings, file.as_bytes()).unwrap();
-        let mut agent = Agent { core, services: BTreeMap::new(), checks: BTreeMap::new() };
+        let mut agent = Agent {
+            core,
+            services: BTreeMap::new(),
+            checks: BTreeMap::new(),
+        };
         agent.step(Input::Tick);
         agent
     }
 
     fn stop(&self, agent: Agent) {
         let save = agent.core.stop(None).unwrap();
-        save.write_to(&mut tribune_disk::FileDisk::open(&self.path("tribune")).unwrap()).unwrap();
+        save.write_to(&mut tribune_disk::FileDisk::open(&self.path("tribune")).unwrap())
+            .unwrap();
     }
 }
 
 impl Agent {
     fn step(&mut self, input: Input) {
         for effect in self.core.step(Duration::ZERO, input) {
-            assert!(!matches!(effect, Effect::Note(Note::NotRestored { .. })), "{effect:?}");
-            let Effect::Publish(changes) = effect else { continue };
+            assert!(
+                !matches!(effect, Effect::Note(Note::NotRestored { .. })),
+                "{effect:?}"
+            );
+            let Effect::Publish(changes) = effect else {
+                continue;
+            };
             for change in changes {
                 match change {
                     Change::Service(id, Some(row)) => _ = self.services.insert(id.to_string(), row),
@@ -146,7 +165,9 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
         let (name, path) = (entry.file_name().into_string().unwrap(), entry.path());
         if path.is_dir() {
             found.extend(
-                files(&path).into_iter().map(|(sub, text)| (format!("{name}/{sub}"), text)),
+                files(&path)
+                    .into_iter()
+                    .map(|(sub, text)| (format!("{name}/{sub}"), text)),
             );
         } else {
             found.insert(name, fs::read_to_string(path).unwrap());
@@ -168,8 +189,14 @@ fn an_import_records_whether_consul_has_run_since_the_boot() {
         snapshot.set_modified(last_run).unwrap();
         node.import().unwrap();
         let file = node.read(&format!("tribune/{HEARTBEAT_FILE}"));
-        let now = Heartbeat { unix_time: unix_time(), uptime: since_boot() };
-        assert_eq!(Downtime::between(Heartbeat::decode(file.as_bytes()).unwrap(), now), expected);
+        let now = Heartbeat {
+            unix_time: unix_time(),
+            uptime: since_boot(),
+        };
+        assert_eq!(
+            Downtime::between(Heartbeat::decode(file.as_bytes()).unwrap(), now),
+            expected
+        );
     }
 }
 
@@ -181,14 +208,33 @@ fn everything_is_taken_over_and_consuls_files_stay() {
     let mut after = files(node.dir.path());
     after.retain(|name, _| !name.starts_with("tribune/"));
     assert_eq!(after, before);
-    assert!(node.read("tribune/identity.json").contains(&node.read("node-id")));
-    assert_eq!(node.read("tribune/gossip-keys-lan.json"), node.read("serf/local.keyring"));
-    assert_eq!(node.read("tribune/known-agents.json"), r#"["127.0.0.1:8301"]"#);
+    assert!(
+        node.read("tribune/identity.json")
+            .contains(&node.read("node-id"))
+    );
+    assert_eq!(
+        node.read("tribune/gossip-keys-lan.json"),
+        node.read("serf/local.keyring")
+    );
+    assert_eq!(
+        node.read("tribune/known-agents.json"),
+        r#"["127.0.0.1:8301"]"#
+    );
     let tokens = node.read("tribune/acl-tokens.json");
-    assert!(tokens.contains(r#""agent_recovery":"sample-agent_master""#), "{tokens}");
+    assert!(
+        tokens.contains(r#""agent_recovery":"sample-agent_master""#),
+        "{tokens}"
+    );
 
     let mut agent = node.start();
-    let all = ["db", "db-proxy", "filed", "gateway", "web-1", "web-1-sidecar-proxy"];
+    let all = [
+        "db",
+        "db-proxy",
+        "filed",
+        "gateway",
+        "web-1",
+        "web-1-sidecar-proxy",
+    ];
     assert_eq!(agent.service_ids(), all);
     let summary = |(id, row): (&String, &Arc<CheckRow>)| {
         format!("{id} {} {} {:?}", row.kind, row.status.as_str(), row.notes)
@@ -208,11 +254,21 @@ fn everything_is_taken_over_and_consuls_files_stay() {
         r#"service:web-1:1 http critical "note""#,
         r#"service:web-1:2 ttl passing """#,
     ] {
-        assert!(checks.iter().any(|check| check == expected), "{expected} in {checks:#?}");
+        assert!(
+            checks.iter().any(|check| check == expected),
+            "{expected} in {checks:#?}"
+        );
     }
-    assert_eq!(agent.core.caller_of_check(&"service:db".into()).expose(), "sample-management");
+    assert_eq!(
+        agent.core.caller_of_check(&"service:db".into()).expose(),
+        "sample-management"
+    );
     agent.request(Request::DeregisterService("web-1".into()));
-    assert_eq!(agent.service_ids(), all[..4], "a sidecar goes with its service");
+    assert_eq!(
+        agent.service_ids(),
+        all[..4],
+        "a sidecar goes with its service"
+    );
 }
 
 #[test]
@@ -223,26 +279,54 @@ fn after_another_run_of_consul_only_its_changes_count() {
     agent.request(Request::DeregisterService("web-1".into()));
     agent.request(Request::DeregisterService("db".into()));
     let definition = tribune_api::agent::ServiceDefinition::new("of-tribune", 1).into();
-    agent.request(Request::RegisterService { definition, replace_existing_checks: false });
+    agent.request(Request::RegisterService {
+        definition,
+        replace_existing_checks: false,
+    });
     node.stop(agent);
-    node.edit("tribune/acl-tokens.json", "sample-replication", "set-by-tribune");
+    node.edit(
+        "tribune/acl-tokens.json",
+        "sample-replication",
+        "set-by-tribune",
+    );
     node.write("tribune/gossip-keys-lan.json", "rotated");
     assert_eq!(node.import(), Ok(None));
 
     node.let_consul_run();
-    node.write("services/new", &node.read(GATEWAY_FILE).replace(":\"gateway", ":\"of-consul"));
+    node.write(
+        "services/new",
+        &node
+            .read(GATEWAY_FILE)
+            .replace(":\"gateway", ":\"of-consul"),
+    );
     fs::remove_file(node.path(GATEWAY_FILE)).unwrap();
-    let registered_again = fs::File::options().write(true).open(node.path(DB_FILE)).unwrap();
-    registered_again.set_modified(std::time::UNIX_EPOCH).unwrap();
+    let registered_again = fs::File::options()
+        .write(true)
+        .open(node.path(DB_FILE))
+        .unwrap();
+    registered_again
+        .set_modified(std::time::UNIX_EPOCH)
+        .unwrap();
     node.edit("acl-tokens.json", "sample-agent_master", "set-by-consul");
     let warnings = node.import().unwrap().unwrap();
-    assert!(warnings.concat().contains("service \"web-1\" is not taken over"), "{warnings:?}");
+    assert!(
+        warnings
+            .concat()
+            .contains("service \"web-1\" is not taken over"),
+        "{warnings:?}"
+    );
 
     let agent = node.start();
-    assert_eq!(agent.service_ids(), ["db", "db-proxy", "filed", "of-consul", "of-tribune"]);
+    assert_eq!(
+        agent.service_ids(),
+        ["db", "db-proxy", "filed", "of-consul", "of-tribune"]
+    );
     assert!(agent.checks.contains_key("service:db"));
     let tokens = node.read("tribune/acl-tokens.json");
-    assert!(tokens.contains("set-by-tribune") && tokens.contains("set-by-consul"), "{tokens}");
+    assert!(
+        tokens.contains("set-by-tribune") && tokens.contains("set-by-consul"),
+        "{tokens}"
+    );
     assert_eq!(node.read("tribune/gossip-keys-lan.json"), "rotated");
 }
 
@@ -261,7 +345,13 @@ fn consuls_files_may_be_deleted_afterwards() {
 #[test]
 fn each_damaged_file_is_named_and_nothing_is_imported() {
     let node = Node::new();
-    let damaged = [WEB_FILE, SCRIPT_FILE, "node-id", "acl-tokens.json", "serf/local.keyring"];
+    let damaged = [
+        WEB_FILE,
+        SCRIPT_FILE,
+        "node-id",
+        "acl-tokens.json",
+        "serf/local.keyring",
+    ];
     let originals = damaged.map(|name| (name, node.read(name)));
     for (name, text) in &originals {
         node.write(name, text.get(..text.len() - 3).unwrap());
@@ -284,12 +374,27 @@ fn whatever_is_left_out_gets_a_warning() {
     node.write("services/configs/0a", "{}");
     node.write("services/0a-1b.tmp", "{");
     node.write(REPORT_FILE, "");
-    node.edit(WEB_FILE, r#""Port":80,"W"#, r#""Unused":{"A":""},"Namespace":"a","Port":80,"W"#);
-    node.edit(SCRIPT_FILE, r#""ProxyHTTP":"""#, r#""ProxyHTTP":"x","H2PING":"","UDP":"""#);
+    node.edit(
+        WEB_FILE,
+        r#""Port":80,"W"#,
+        r#""Unused":{"A":""},"Namespace":"a","Port":80,"W"#,
+    );
+    node.edit(
+        SCRIPT_FILE,
+        r#""ProxyHTTP":"""#,
+        r#""ProxyHTTP":"x","H2PING":"","UDP":"""#,
+    );
     node.edit("acl-tokens.json", "\"replication\"", "\"future\"");
     node.edit("serf/local.snapshot", "event-clock: 2", "leave");
     let warnings = node.import().unwrap().unwrap();
-    let subjects = ["auto-config", "left the", REPORT_FILE, "future", "0a-1b.tmp", "Namespace"];
+    let subjects = [
+        "auto-config",
+        "left the",
+        REPORT_FILE,
+        "future",
+        "0a-1b.tmp",
+        "Namespace",
+    ];
     assert_eq!(warnings.len(), subjects.len(), "{warnings:#?}");
     for (warning, subject) in warnings.iter().zip(subjects) {
         assert!(warning.contains(subject), "{warning} lacks {subject}");
@@ -301,9 +406,23 @@ fn whatever_is_left_out_gets_a_warning() {
 fn an_agent_that_still_runs_is_noticed() {
     let node = Node::new();
     let gossip = UdpSocket::bind("127.0.0.1:0").unwrap();
-    node.edit("serf/local.snapshot", "127.0.0.1:0", &gossip.local_addr().unwrap().to_string());
-    assert!(node.import().unwrap_err().starts_with("a Consul agent still runs"));
-    assert!(Takeover::find(&node.config).unwrap().rehearse(&node.config).unwrap().is_empty());
+    node.edit(
+        "serf/local.snapshot",
+        "127.0.0.1:0",
+        &gossip.local_addr().unwrap().to_string(),
+    );
+    assert!(
+        node.import()
+            .unwrap_err()
+            .starts_with("a Consul agent still runs")
+    );
+    assert!(
+        Takeover::find(&node.config)
+            .unwrap()
+            .rehearse(&node.config)
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[test]
@@ -311,7 +430,10 @@ fn only_a_client_takes_over_and_only_from_a_client() {
     let mut node = Node::new();
     let mut config = node.config.clone();
     Takeover::find(&config).unwrap().configure(&mut config);
-    assert_eq!((config.role.data_dir, &*config.join.label), (Some(node.path("tribune")), ""));
+    assert_eq!(
+        (config.role.data_dir, &*config.join.label),
+        (Some(node.path("tribune")), "")
+    );
     node.config.role.server = true;
     assert!(Takeover::find(&node.config).is_none());
     node.config.role.server = false;

@@ -21,13 +21,19 @@ impl Filter {
             _ => None,
         };
         let rules = config.prefix_filter.iter().filter_map(rule).collect();
-        Filter { default: config.filter_default, rules }
+        Filter {
+            default: config.filter_default,
+            rules,
+        }
     }
 
     /// Whether to show a series, by its name with the prefix. Of two rules for the same prefix, the
     /// one that hides wins.
     pub fn allows(&self, name: &str) -> bool {
-        let fitting = self.rules.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
+        let fitting = self
+            .rules
+            .iter()
+            .filter(|(prefix, _)| name.starts_with(prefix.as_str()));
         let longest = fitting.max_by_key(|(prefix, allows)| (prefix.len(), !allows));
         longest.map_or(self.default, |(_, allows)| *allows)
     }

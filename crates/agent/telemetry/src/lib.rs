@@ -63,17 +63,29 @@ impl Names {
 
 /// The parts that are not empty, with points between.
 fn joined(parts: &[&str]) -> String {
-    let parts: Vec<&str> = parts.iter().copied().filter(|part| !part.is_empty()).collect();
+    let parts: Vec<&str> = parts
+        .iter()
+        .copied()
+        .filter(|part| !part.is_empty())
+        .collect();
     parts.join(".")
 }
 
 impl Telemetry {
     /// The metrics of a registry. `hostname` is that of the machine.
     pub fn new(registry: Registry, config: &TelemetryConfig, hostname: &str) -> Telemetry {
-        let hostname = if config.disable_hostname { "" } else { hostname }.to_owned();
+        let hostname = if config.disable_hostname {
+            ""
+        } else {
+            hostname
+        }
+        .to_owned();
         Telemetry {
             registry,
-            names: Names { prefix: config.metrics_prefix.clone(), hostname },
+            names: Names {
+                prefix: config.metrics_prefix.clone(),
+                hostname,
+            },
             prometheus_retention: config.prometheus_retention,
             filter: RwLock::new(Filter::new(config)),
         }
@@ -138,11 +150,18 @@ impl Telemetry {
         }
         // The collectors send the metrics of the unfinished interval before the agent exits.
         self.registry.rotate();
-        let _ = timeout(END_TIME_MAX, async { while sending.join_next().await.is_some() {} }).await;
+        let _ = timeout(END_TIME_MAX, async {
+            while sending.join_next().await.is_some() {}
+        })
+        .await;
     }
 
     fn snapshot(&self) -> Snapshot {
-        let filter = self.filter.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let filter = self
+            .filter
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
         let mut snapshot = self.registry.snapshot();
         let allows = |name: &str| filter.allows(&self.names.dotted(name));
         snapshot.gauges.retain(|gauge| allows(gauge.name));

@@ -10,7 +10,10 @@ use tribune_metrics::{Labels, QUANTILES, Reading, Snapshot};
 use tribune_os::machine::process::Process;
 
 pub(super) fn text(snapshot: &Snapshot, prefix: &str) -> String {
-    let mut page = Page { text: String::new(), last: String::new() };
+    let mut page = Page {
+        text: String::new(),
+        last: String::new(),
+    };
     for gauge in &snapshot.gauges {
         let name = name(prefix, gauge.name);
         page.head(&name, "gauge");
@@ -46,7 +49,10 @@ impl Page {
     fn row(&mut self, name: &str, labels: &Labels, quantile: Option<f64>, value: f64) {
         let quantile = quantile.map(|quantile| ("quantile", quantile.to_string()));
         let label = |(name, value): &(&str, String)| {
-            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            let value = value
+                .replace('\\', "\\\\")
+                .replace('"', "\\\"")
+                .replace('\n', "\\n");
             format!("{}=\"{value}\"", cleaned(name))
         };
         let labels: Vec<String> = labels.iter().chain(&quantile).map(label).collect();
@@ -61,10 +67,20 @@ impl Page {
         for (at, quantile) in QUANTILES.iter().enumerate() {
             // Without recent values there is no quantile, for which Prometheus writes NaN.
             let value = reading.quantiles.and_then(|values| values.get(at).copied());
-            self.row(name, &reading.labels, Some(*quantile), value.unwrap_or(f64::NAN));
+            self.row(
+                name,
+                &reading.labels,
+                Some(*quantile),
+                value.unwrap_or(f64::NAN),
+            );
         }
         let count = tribune_metrics::count_as_f64(reading.total_count);
-        self.row(&format!("{name}_sum"), &reading.labels, None, reading.total_sum);
+        self.row(
+            &format!("{name}_sum"),
+            &reading.labels,
+            None,
+            reading.total_sum,
+        );
         self.row(&format!("{name}_count"), &reading.labels, None, count);
     }
 
@@ -73,9 +89,17 @@ impl Page {
             ("process_cpu_seconds_total", "counter", process.cpu_s),
             ("process_max_fds", "gauge", process.fds_max),
             ("process_open_fds", "gauge", process.fds),
-            ("process_resident_memory_bytes", "gauge", process.resident_bytes),
+            (
+                "process_resident_memory_bytes",
+                "gauge",
+                process.resident_bytes,
+            ),
             ("process_start_time_seconds", "gauge", process.start_unix_s),
-            ("process_virtual_memory_bytes", "gauge", process.virtual_bytes),
+            (
+                "process_virtual_memory_bytes",
+                "gauge",
+                process.virtual_bytes,
+            ),
         ];
         for (name, kind, value) in rows {
             let Some(value) = value else { continue };
@@ -93,5 +117,7 @@ fn name(prefix: &str, name: &str) -> String {
 /// Replaces characters that Prometheus does not allow in names by underscores.
 fn cleaned(name: &str) -> String {
     let good = |symbol: char| symbol.is_ascii_alphanumeric() || symbol == '_' || symbol == ':';
-    name.chars().map(|symbol| if good(symbol) { symbol } else { '_' }).collect()
+    name.chars()
+        .map(|symbol| if good(symbol) { symbol } else { '_' })
+        .collect()
 }

@@ -31,7 +31,11 @@ const PRECISION: f64 = 1e6;
 /// One line, or two that belong together, for each changed counter, gauge and number of a sample.
 pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Vec<String> {
     let mut lines = Vec::new();
-    for gauge in snapshot.gauges.iter().filter(|gauge| gauge.value.is_finite()) {
+    for gauge in snapshot
+        .gauges
+        .iter()
+        .filter(|gauge| gauge.value.is_finite())
+    {
         let name = match dialect {
             Dialect::Statsd => names.dotted_gauge(gauge.name),
             Dialect::DogStatsd { .. } => names.dotted(gauge.name),
@@ -40,9 +44,17 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
         let line = series.line(gauge.value, "g", 1);
         // To statsd a sign means a change of the gauge, so a negative value starts from 0.
         let is_change = gauge.value < 0.0 && *dialect == Dialect::Statsd;
-        lines.push(if is_change { format!("{}\n{line}", series.line(0.0, "g", 1)) } else { line });
+        lines.push(if is_change {
+            format!("{}\n{line}", series.line(0.0, "g", 1))
+        } else {
+            line
+        });
     }
-    for reading in snapshot.counters.iter().filter(|reading| reading.interval.sum > 0.0) {
+    for reading in snapshot
+        .counters
+        .iter()
+        .filter(|reading| reading.interval.sum > 0.0)
+    {
         let series = Series::new(&names.dotted(reading.name), &reading.labels, dialect);
         lines.push(series.line(reading.interval.sum, "c", 1));
     }
@@ -92,13 +104,29 @@ impl Series {
             let values = labels.iter().map(|(_, value)| value.as_str());
             let values = values.filter(|value| !value.is_empty());
             let name = values.fold(name.to_owned(), |name, value| format!("{name}.{value}"));
-            return Series { name: cleaned(&name, ":"), tags: String::new() };
+            return Series {
+                name: cleaned(&name, ":"),
+                tags: String::new(),
+            };
         };
-        let labels = labels.iter().map(|(label, value)| format!("{label}:{value}"));
-        let tags = tags.iter().cloned().chain(labels).map(|tag| cleaned(&tag, ","));
+        let labels = labels
+            .iter()
+            .map(|(label, value)| format!("{label}:{value}"));
+        let tags = tags
+            .iter()
+            .cloned()
+            .chain(labels)
+            .map(|tag| cleaned(&tag, ","));
         let tags: Vec<String> = tags.collect();
-        let tags = if tags.is_empty() { String::new() } else { format!("|#{}", tags.join(",")) };
-        Series { name: cleaned(name, ":"), tags }
+        let tags = if tags.is_empty() {
+            String::new()
+        } else {
+            format!("|#{}", tags.join(","))
+        };
+        Series {
+            name: cleaned(name, ":"),
+            tags,
+        }
     }
 
     /// A number that stands for several has the rate of those that are sent.
@@ -148,7 +176,10 @@ mod tests {
     use super::*;
 
     fn names() -> Names {
-        Names { prefix: "consul".to_owned(), hostname: "machine".to_owned() }
+        Names {
+            prefix: "consul".to_owned(),
+            hostname: "machine".to_owned(),
+        }
     }
 
     fn shown(registry: &Registry, dialect: &Dialect) -> Vec<String> {
@@ -179,7 +210,9 @@ mod tests {
 
     #[test]
     fn dogstatsd_gets_labels_as_tags() {
-        let dialect = Dialect::DogStatsd { tags: vec!["env:prod".to_owned()] };
+        let dialect = Dialect::DogStatsd {
+            tags: vec!["env:prod".to_owned()],
+        };
         let expected = [
             "consul.root.expiry:-3|g|#env:prod",
             "consul.runtime.alloc_bytes:7.5|g|#env:prod",
@@ -198,9 +231,9 @@ mod tests {
             let mut fields = line.split_once(':').unwrap().1.split('|');
             numbers.push(fields.next().unwrap().parse().unwrap());
             assert_eq!(fields.next(), Some("ms"));
-            let rate = fields
-                .next()
-                .map_or(1.0, |rate| rate.strip_prefix('@').unwrap().parse::<f64>().unwrap());
+            let rate = fields.next().map_or(1.0, |rate| {
+                rate.strip_prefix('@').unwrap().parse::<f64>().unwrap()
+            });
             count += 1.0 / rate;
         }
         (count, numbers)

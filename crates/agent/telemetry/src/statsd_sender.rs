@@ -63,8 +63,18 @@ impl Collector {
     pub fn all(config: &TelemetryConfig) -> Vec<Collector> {
         let tags = config.dogstatsd_tags.clone();
         let all = [
-            ("statsd_address", &config.statsd_address, Dialect::Statsd, Socket::Datagrams),
-            ("statsite_address", &config.statsite_address, Dialect::Statsd, Socket::Stream(None)),
+            (
+                "statsd_address",
+                &config.statsd_address,
+                Dialect::Statsd,
+                Socket::Datagrams,
+            ),
+            (
+                "statsite_address",
+                &config.statsite_address,
+                Dialect::Statsd,
+                Socket::Stream(None),
+            ),
             (
                 "dogstatsd_addr",
                 &config.dogstatsd_addr,
@@ -73,16 +83,29 @@ impl Collector {
             ),
         ];
         // The configuration warns of an address that cannot be used.
-        let used = all.into_iter().filter_map(|(key, address, dialect, socket)| {
-            let target = match CollectorAddress::parse(address)? {
-                CollectorAddress::Path(path) => Destination::Path(path),
-                CollectorAddress::Network { host, port } => {
-                    let port = port.unwrap_or(COLLECTOR_PORT);
-                    Destination::Network(Name { host, port, known: None, lookup: None })
-                }
-            };
-            Some(Collector { key, dialect, target, socket, is_failing: false })
-        });
+        let used = all
+            .into_iter()
+            .filter_map(|(key, address, dialect, socket)| {
+                let target = match CollectorAddress::parse(address)? {
+                    CollectorAddress::Path(path) => Destination::Path(path),
+                    CollectorAddress::Network { host, port } => {
+                        let port = port.unwrap_or(COLLECTOR_PORT);
+                        Destination::Network(Name {
+                            host,
+                            port,
+                            known: None,
+                            lookup: None,
+                        })
+                    }
+                };
+                Some(Collector {
+                    key,
+                    dialect,
+                    target,
+                    socket,
+                    is_failing: false,
+                })
+            });
         used.collect()
     }
 
@@ -91,7 +114,10 @@ impl Collector {
         let mut intervals = telemetry.intervals();
         let mut goes_on = true;
         while goes_on {
-            goes_on = shutdown.run_until_cancelled(intervals.changed()).await.is_some();
+            goes_on = shutdown
+                .run_until_cancelled(intervals.changed())
+                .await
+                .is_some();
             if !goes_on {
                 // The telemetry ends the last interval early.
                 let _ = timeout(SEND_DELAY, intervals.changed()).await;
@@ -222,9 +248,10 @@ impl Name {
                 self.lookup = None;
                 found.unwrap_or_else(|_| Err(io::ErrorKind::Interrupted.into()))
             }
-            Err(_) => {
-                Err(io::Error::new(io::ErrorKind::TimedOut, "no answer from the name server"))
-            }
+            Err(_) => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "no answer from the name server",
+            )),
         };
         match found {
             Ok(addresses) => Ok(self.known.insert(addresses).clone()),
@@ -269,7 +296,11 @@ mod tests {
     #[tokio::test]
     async fn the_metrics_up_to_the_end_arrive_at_each_kind_of_collector() {
         let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        let address = udp.local_addr().unwrap().to_string().replace("127.0.0.1", "localhost");
+        let address = udp
+            .local_addr()
+            .unwrap()
+            .to_string()
+            .replace("127.0.0.1", "localhost");
         let path = std::env::temp_dir().join(format!("tribune-dsd-{}", std::process::id()));
         let _ = std::fs::remove_file(&path);
         let unix = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
@@ -278,9 +309,19 @@ mod tests {
         let dogstatsd_addr = format!("unix://{}", path.display());
         let dogstatsd_tags = vec!["env:prod".to_owned()];
         let configs = [
-            TelemetryConfig { statsd_address: address, ..config() },
-            TelemetryConfig { dogstatsd_addr, dogstatsd_tags, ..config() },
-            TelemetryConfig { statsite_address, ..config() },
+            TelemetryConfig {
+                statsd_address: address,
+                ..config()
+            },
+            TelemetryConfig {
+                dogstatsd_addr,
+                dogstatsd_tags,
+                ..config()
+            },
+            TelemetryConfig {
+                statsite_address,
+                ..config()
+            },
         ];
         let tasks = configs.map(|config| {
             let (telemetry, shutdown, task) = start(&config);
@@ -309,9 +350,14 @@ mod tests {
     async fn a_name_with_both_families_reaches_a_collector_in_either() {
         let both: [IpAddr; 2] = [Ipv6Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()];
         // A machine may lack IPv6.
-        for udp in both.into_iter().filter_map(|ip| std::net::UdpSocket::bind((ip, 0)).ok()) {
+        for udp in both
+            .into_iter()
+            .filter_map(|ip| std::net::UdpSocket::bind((ip, 0)).ok())
+        {
             let found = both.map(|ip| SocketAddr::new(ip, udp.local_addr().unwrap().port()));
-            send_to_one_of(&found, &["a:1|c\n".to_owned()]).await.unwrap();
+            send_to_one_of(&found, &["a:1|c\n".to_owned()])
+                .await
+                .unwrap();
             udp.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
             assert_eq!(udp.recv(&mut [0; 100]).unwrap(), 6);
         }

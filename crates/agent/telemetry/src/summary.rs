@@ -23,7 +23,11 @@ pub(super) fn summary(snapshot: &Snapshot, names: &Names, unix_s: u64) -> Metric
             })
             .collect(),
         points: Vec::new(),
-        counters: snapshot.counters.iter().map(|reading| sampled(reading, names)).collect(),
+        counters: snapshot
+            .counters
+            .iter()
+            .map(|reading| sampled(reading, names))
+            .collect(),
         samples: snapshot
             .samples
             .iter()
@@ -49,7 +53,10 @@ fn sampled(reading: &Reading, names: &Names) -> SampledValue {
 }
 
 fn by_name(labels: &Labels) -> BTreeMap<String, String> {
-    labels.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect_map()
+    labels
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), value.clone()))
+        .collect_map()
 }
 
 /// One line for each series: its kind, its name with the values of its labels, its numbers.
@@ -59,7 +66,9 @@ pub(super) fn dump(snapshot: &Snapshot, names: &Names, unix_s: u64) -> String {
     let time = go_time(interval_start(unix_s));
     let mut text = String::new();
     let labelled = |name: String, labels: &Labels| {
-        labels.iter().fold(name, |name, (_, value)| format!("{name}.{value}"))
+        labels
+            .iter()
+            .fold(name, |name, (_, value)| format!("{name}.{value}"))
     };
     for gauge in &snapshot.gauges {
         let name = labelled(names.dotted_gauge(gauge.name), &gauge.labels);

@@ -23,7 +23,9 @@ pub fn config() -> TelemetryConfig {
 
 fn telemetry(config: &TelemetryConfig) -> Telemetry {
     let registry = Registry::new();
-    registry.gauge("runtime.num_goroutines", Labels::new()).set(7.0);
+    registry
+        .gauge("runtime.num_goroutines", Labels::new())
+        .set(7.0);
     registry.counter("raft.apply", Labels::new()).add(3);
     let labels = vec![("method", "GET".to_owned()), ("path", "v1.kv._".to_owned())];
     registry.sample("api.http", labels).record(2.0);
@@ -49,8 +51,10 @@ fn json_has_consuls_names_and_types() {
 #[test]
 fn prometheus_reads_underscores_and_summaries_without_the_hosts_name() {
     let text = telemetry(&config()).prometheus().unwrap();
-    let agent_lines: Vec<&str> =
-        text.lines().take_while(|line| !line.contains("process_")).collect();
+    let agent_lines: Vec<&str> = text
+        .lines()
+        .take_while(|line| !line.contains("process_"))
+        .collect();
     assert_eq!(
         agent_lines,
         [
@@ -74,7 +78,10 @@ fn prometheus_reads_underscores_and_summaries_without_the_hosts_name() {
 
 #[test]
 fn without_retention_prometheus_is_given_nothing() {
-    let off = TelemetryConfig { prometheus_retention: Duration::ZERO, ..config() };
+    let off = TelemetryConfig {
+        prometheus_retention: Duration::ZERO,
+        ..config()
+    };
     assert_eq!(telemetry(&off).prometheus(), None);
 }
 
@@ -82,7 +89,11 @@ fn without_retention_prometheus_is_given_nothing() {
 fn filters_can_be_changed_and_the_longest_decides() {
     let shown = |telemetry: &Telemetry| {
         let summary = telemetry.summary();
-        let names = summary.counters.iter().chain(&summary.samples).map(|row| row.name.clone());
+        let names = summary
+            .counters
+            .iter()
+            .chain(&summary.samples)
+            .map(|row| row.name.clone());
         names.collect::<Vec<_>>()
     };
     let filter = |rules: &[&str], filter_default| TelemetryConfig {
@@ -101,11 +112,23 @@ fn filters_can_be_changed_and_the_longest_decides() {
 #[test]
 fn a_dump_is_a_line_for_each_series() {
     let dump = telemetry(&config()).dump();
-    let lines: Vec<&str> =
-        dump.lines().filter_map(|line| line.split_once("][")).map(|l| l.1).collect();
-    assert_eq!(lines[0], "G] 'consul.machine.runtime.num_goroutines': 7.000");
-    assert!(lines[1].starts_with("C] 'consul.raft.apply': Count: 1 Min: 3.000"), "{dump}");
-    assert!(lines[2].starts_with("S] 'consul.api.http.GET.v1.kv._': Count: 1"), "{dump}");
+    let lines: Vec<&str> = dump
+        .lines()
+        .filter_map(|line| line.split_once("]["))
+        .map(|l| l.1)
+        .collect();
+    assert_eq!(
+        lines[0],
+        "G] 'consul.machine.runtime.num_goroutines': 7.000"
+    );
+    assert!(
+        lines[1].starts_with("C] 'consul.raft.apply': Count: 1 Min: 3.000"),
+        "{dump}"
+    );
+    assert!(
+        lines[2].starts_with("S] 'consul.api.http.GET.v1.kv._': Count: 1"),
+        "{dump}"
+    );
 }
 
 proptest! {

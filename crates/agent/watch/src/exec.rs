@@ -51,7 +51,11 @@ impl Exec {
         match ran.map_err(|error| self.failed(&error))? {
             Some(status) => Ok(Ran { status, output }),
             None => {
-                let text = format!("{:?} did not exit within {:?}", self.program(), self.timeout);
+                let text = format!(
+                    "{:?} did not exit within {:?}",
+                    self.program(),
+                    self.timeout
+                );
                 Err(io::Error::new(io::ErrorKind::TimedOut, text))
             }
         }
@@ -64,13 +68,18 @@ impl Exec {
     /// The command for a change. Whoever starts it must write the value to its input.
     pub fn command(&self, change: &Change) -> Command {
         let mut command = Command::new(self.program());
-        command.args(self.args.iter().skip(1)).env("CONSUL_INDEX", &change.index);
+        command
+            .args(self.args.iter().skip(1))
+            .env("CONSUL_INDEX", &change.index);
         command
     }
 
     /// Adds the name of the program to the error of its start.
     pub fn failed(&self, error: &io::Error) -> io::Error {
-        io::Error::new(error.kind(), format!("cannot run {:?}: {error}", self.program()))
+        io::Error::new(
+            error.kind(),
+            format!("cannot run {:?}: {error}", self.program()),
+        )
     }
 }
 

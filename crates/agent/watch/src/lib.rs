@@ -80,14 +80,21 @@ impl WatchPlan {
         if query.service.is_empty() {
             return Err(missing("service"));
         }
-        let route = if query.is_mesh { "/v1/health/connect/" } else { "/v1/health/service/" };
+        let route = if query.is_mesh {
+            "/v1/health/connect/"
+        } else {
+            "/v1/health/service/"
+        };
         let call = Call::new("GET", route, query.service);
         check_path(&call)?;
         let tags = query.tags.iter().map(|tag| ("tag", tag.as_str()));
         let options = [("filter", query.filter), ("dc", query.datacenter)];
         let params = tags.chain(options.into_iter().filter(|(_, value)| !value.is_empty()));
         let call = params.fold(call, |call, (name, value)| call.with(name, value));
-        Ok(WatchPlan { kind: Kind::Service, target: call.path_and_query() })
+        Ok(WatchPlan {
+            kind: Kind::Service,
+            target: call.path_and_query(),
+        })
     }
 }
 
@@ -106,7 +113,12 @@ pub struct InstanceQuery<'a> {
 /// The path of the request for a node of the catalog, whose answer is `null` if there is none.
 pub fn node_target(name: &str, datacenter: &str) -> String {
     let call = Call::new("GET", "/v1/catalog/node/", name);
-    if datacenter.is_empty() { call } else { call.with("dc", datacenter) }.path_and_query()
+    if datacenter.is_empty() {
+        call
+    } else {
+        call.with("dc", datacenter)
+    }
+    .path_and_query()
 }
 
 /// What to call after a change.
@@ -150,7 +162,11 @@ impl Watching {
     pub fn parse(block: &Value) -> Result<Watching, PlanError> {
         let mut keys = Keys::in_any_case(block.as_object().cloned().unwrap_or_default());
         let token = Token::new(keys.text("token")?);
-        let watching = Watching { token, plan: keys.plan()?, handler: keys.handler()? };
+        let watching = Watching {
+            token,
+            plan: keys.plan()?,
+            handler: keys.handler()?,
+        };
         keys.end()?;
         Ok(watching)
     }
@@ -166,7 +182,11 @@ struct Keys(Map<String, Value>);
 
 impl Keys {
     fn in_any_case(keys: Map<String, Value>) -> Keys {
-        Keys(keys.into_iter().map(|(key, value)| (key.to_lowercase(), value)).collect())
+        Keys(
+            keys.into_iter()
+                .map(|(key, value)| (key.to_lowercase(), value))
+                .collect(),
+        )
     }
 
     fn plan(&mut self) -> Result<WatchPlan, PlanError> {
@@ -178,7 +198,10 @@ impl Keys {
         }
         // Whoever fetches sends it.
         self.text("token")?;
-        Ok(WatchPlan { kind, target: call.path_and_query() })
+        Ok(WatchPlan {
+            kind,
+            target: call.path_and_query(),
+        })
     }
 
     fn request(&mut self) -> Result<(Kind, Call), PlanError> {
@@ -186,9 +209,10 @@ impl Keys {
         let (kind, call) = match self.text("type")?.as_str() {
             "" => return Err(PlanError("Watch type must be specified".to_owned())),
             "key" => (Kind::Key, get("/v1/kv/", &self.needed("key")?)),
-            "keyprefix" => {
-                (Kind::KeyPrefix, get("/v1/kv/", &self.needed("prefix")?).with_bare("recurse"))
-            }
+            "keyprefix" => (
+                Kind::KeyPrefix,
+                get("/v1/kv/", &self.needed("prefix")?).with_bare("recurse"),
+            ),
             "services" => (Kind::Services, get("/v1/catalog/services", "")),
             "nodes" => (Kind::Nodes, get("/v1/catalog/nodes", "")),
             "service" => {
@@ -207,23 +231,37 @@ impl Keys {
                 (service, "") => (Kind::Checks, get("/v1/health/checks/", service)),
                 _ => return Err(PlanError("Cannot specify service and state".to_owned())),
             },
-            "event" => (Kind::Event, self.option(get("/v1/event/list", ""), "name", "name")?),
-            "agent_service" => {
-                (Kind::AgentService, get("/v1/agent/service/", &self.needed("service_id")?))
-            }
+            "event" => (
+                Kind::Event,
+                self.option(get("/v1/event/list", ""), "name", "name")?,
+            ),
+            "agent_service" => (
+                Kind::AgentService,
+                get("/v1/agent/service/", &self.needed("service_id")?),
+            ),
             "connect_roots" => (Kind::ConnectRoots, get("/v1/agent/connect/ca/roots", "")),
-            "connect_leaf" => {
-                (Kind::ConnectLeaf, get("/v1/agent/connect/ca/leaf/", &self.needed("service")?))
-            }
+            "connect_leaf" => (
+                Kind::ConnectLeaf,
+                get("/v1/agent/connect/ca/leaf/", &self.needed("service")?),
+            ),
             "query" => {
                 let path = format!("{}/execute", self.needed("name")?);
                 (Kind::Query, get("/v1/query/", &path).with_bare("watch"))
             }
             other => return Err(PlanError(format!("Unsupported watch type: {other}"))),
         };
-        let has_filter =
-            matches!(kind, Kind::Services | Kind::Nodes | Kind::Service | Kind::Checks);
-        Ok((kind, if has_filter { self.option(call, "filter", "filter")? } else { call }))
+        let has_filter = matches!(
+            kind,
+            Kind::Services | Kind::Nodes | Kind::Service | Kind::Checks
+        );
+        Ok((
+            kind,
+            if has_filter {
+                self.option(call, "filter", "filter")?
+            } else {
+                call
+            },
+        ))
     }
 
     /// Adds the value of a key to the request, unless it is empty.
@@ -234,7 +272,11 @@ impl Keys {
         key: &'static str,
     ) -> Result<Call, PlanError> {
         let text = self.text(key)?;
-        Ok(if text.is_empty() { call } else { call.with(option, text) })
+        Ok(if text.is_empty() {
+            call
+        } else {
+            call.with(option, text)
+        })
     }
 
     fn handler(&mut self) -> Result<Handler, PlanError> {
@@ -246,9 +288,10 @@ impl Keys {
         let timeout = self.span("timeout")?;
         let http = self.block("http_handler_config")?;
         match (self.text("handler_type")?.as_str(), http) {
-            ("" | "script", _) if !args.is_empty() => {
-                Ok(Handler::Exec(Exec { args, timeout: timeout.unwrap_or(Exec::TIMEOUT) }))
-            }
+            ("" | "script", _) if !args.is_empty() => Ok(Handler::Exec(Exec {
+                args,
+                timeout: timeout.unwrap_or(Exec::TIMEOUT),
+            })),
             ("http", Some(config)) => Keys::in_any_case(config).http_handler().map(Handler::Http),
             ("" | "script" | "http", _) => Err(PlanError(NO_HANDLER.to_owned())),
             (other, _) => Err(PlanError(format!("Unsupported handler type: {other}"))),
@@ -268,7 +311,11 @@ impl Keys {
         }
         let handler = HttpHandler {
             url,
-            method: if method.is_empty() { "POST".to_owned() } else { method },
+            method: if method.is_empty() {
+                "POST".to_owned()
+            } else {
+                method
+            },
             headers,
             timeout: self.span("timeout")?.unwrap_or(HTTP_TIMEOUT),
             tls_skip_verify: self.truth("tls_skip_verify")?,
@@ -308,7 +355,9 @@ impl Keys {
             Some(Value::Bool(truth)) => Ok(truth),
             Some(Value::String(text)) if text.is_empty() => Ok(false),
             Some(Value::String(text)) => parse_bool(&text).ok_or_else(|| {
-                PlanError(format!("Failed to parse {key} flag: {text:?} is not a boolean"))
+                PlanError(format!(
+                    "Failed to parse {key} flag: {text:?} is not a boolean"
+                ))
             }),
             Some(_) => Err(expected(key, "a boolean")),
         }
@@ -321,7 +370,9 @@ impl Keys {
         }
         match text.parse::<GoDuration>() {
             Ok(span) if span > GoDuration::ZERO => Ok(Some(span.to_std())),
-            Ok(_) => Err(PlanError(format!("Invalid {key}: {text:?} is not positive"))),
+            Ok(_) => Err(PlanError(format!(
+                "Invalid {key}: {text:?} is not positive"
+            ))),
             Err(error) => Err(PlanError(format!("Invalid {key}: {error}"))),
         }
     }
@@ -344,7 +395,10 @@ impl Keys {
             return Ok(());
         }
         let names: Vec<&str> = self.0.keys().map(String::as_str).collect();
-        Err(PlanError(format!("Invalid parameters: [{}]", names.join(" "))))
+        Err(PlanError(format!(
+            "Invalid parameters: [{}]",
+            names.join(" ")
+        )))
     }
 }
 
@@ -352,7 +406,10 @@ impl Keys {
 fn texts(value: Value) -> Option<Vec<String>> {
     match value {
         Value::String(text) => Some(vec![text]),
-        Value::Array(items) => items.iter().map(|item| Some(item.as_str()?.to_owned())).collect(),
+        Value::Array(items) => items
+            .iter()
+            .map(|item| Some(item.as_str()?.to_owned()))
+            .collect(),
         _ => None,
     }
 }
@@ -360,7 +417,10 @@ fn texts(value: Value) -> Option<Vec<String>> {
 fn check_path(call: &Call) -> Result<(), PlanError> {
     match is_clean(&call.path) {
         true => Ok(()),
-        false => Err(PlanError(format!("Cannot watch {:?}: {SHORTENED}", call.path))),
+        false => Err(PlanError(format!(
+            "Cannot watch {:?}: {SHORTENED}",
+            call.path
+        ))),
     }
 }
 

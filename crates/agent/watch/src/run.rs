@@ -199,7 +199,8 @@ impl Runner {
         } else {
             return call.path;
         }
-        call.with("wait", format!("{}s", WAIT_DEFAULT.as_secs())).path_and_query()
+        call.with("wait", format!("{}s", WAIT_DEFAULT.as_secs()))
+            .path_and_query()
     }
 }
 
@@ -208,7 +209,9 @@ impl Runner {
 /// Source: Consul 2.1 documentation, "Watches".
 pub fn pause(failures: u32) -> Duration {
     let failures = failures.max(1);
-    RETRY.saturating_mul(failures.saturating_mul(failures)).min(RETRY_MAX)
+    RETRY
+        .saturating_mul(failures.saturating_mul(failures))
+        .min(RETRY_MAX)
 }
 
 /// Limits the requests to an agent that answers at once without a change.

@@ -17,7 +17,10 @@ struct Fake {
 
 impl Fake {
     fn script(answers: Vec<Fetched>) -> Fake {
-        Fake { answers, lines: RefCell::default() }
+        Fake {
+            answers,
+            lines: RefCell::default(),
+        }
     }
 
     async fn fetch(&self, target: String) -> Result<Fetched, Error> {
@@ -32,7 +35,12 @@ impl Fake {
 }
 
 fn respond(status: u16, index: u64, body: impl Into<String>) -> Fetched {
-    Fetched { status, index, is_filtered: false, body: body.into().into() }
+    Fetched {
+        status,
+        index,
+        is_filtered: false,
+        body: body.into().into(),
+    }
 }
 
 fn plan(keys: Value) -> Result<WatchPlan, PlanError> {
@@ -40,11 +48,17 @@ fn plan(keys: Value) -> Result<WatchPlan, PlanError> {
 }
 
 fn change(value: Value) -> Change {
-    Change { index: "7".into(), value }
+    Change {
+        index: "7".into(),
+        value,
+    }
 }
 
 fn shell(line: &str) -> Exec {
-    Exec { args: Exec::in_shell(line), timeout: Duration::from_secs(20) }
+    Exec {
+        args: Exec::in_shell(line),
+        timeout: Duration::from_secs(20),
+    }
 }
 
 #[test]
@@ -53,7 +67,10 @@ fn mistakes_have_the_texts_of_the_command_line() {
         (json!({}), "Watch type must be specified"),
         (json!({"type": "bogus"}), "Unsupported watch type: bogus"),
         (json!({"type": "key"}), "Must specify a single key to watch"),
-        (json!({"type": "service"}), "Must specify a single service to watch"),
+        (
+            json!({"type": "service"}),
+            "Must specify a single service to watch",
+        ),
         (
             json!({"type": "checks", "service": "a", "state": "b"}),
             "Cannot specify service and state",
@@ -63,8 +80,14 @@ fn mistakes_have_the_texts_of_the_command_line() {
             "Cannot watch \"/v1/kv/a//b\": agents shorten \"//\", \"/./\" and \"/../\" in a path, \
              which then names a different key",
         ),
-        (json!({"type": "key", "key": 1}), "Invalid key: expected a string"),
-        (json!({"type": "nodes", "key": "a"}), "Invalid parameters: [key]"),
+        (
+            json!({"type": "key", "key": 1}),
+            "Invalid key: expected a string",
+        ),
+        (
+            json!({"type": "nodes", "key": "a"}),
+            "Invalid parameters: [key]",
+        ),
     ] {
         assert_eq!(plan(keys.clone()).unwrap_err().to_string(), text, "{keys}");
     }
@@ -77,9 +100,17 @@ fn a_watch_block_has_a_plan_and_a_handler() {
         "args": ["/bin/true"],
     }))
     .unwrap();
-    assert_eq!(watching.plan.target, "/v1/health/service/web?tag=a&tag=b&passing=1");
-    let Handler::Exec(exec) = watching.handler else { panic!("not a program") };
-    assert_eq!((exec.args, exec.timeout), (vec!["/bin/true".to_owned()], Exec::TIMEOUT));
+    assert_eq!(
+        watching.plan.target,
+        "/v1/health/service/web?tag=a&tag=b&passing=1"
+    );
+    let Handler::Exec(exec) = watching.handler else {
+        panic!("not a program")
+    };
+    assert_eq!(
+        (exec.args, exec.timeout),
+        (vec!["/bin/true".to_owned()], Exec::TIMEOUT)
+    );
 }
 
 #[test]
@@ -92,13 +123,21 @@ fn a_handler_may_be_a_url() {
         }],
     }))
     .unwrap();
-    let Handler::Http(http) = watching.handler else { panic!("not a URL") };
+    let Handler::Http(http) = watching.handler else {
+        panic!("not a URL")
+    };
     assert_eq!((http.method.as_str(), http.timeout.as_secs()), ("PUT", 3));
     assert_eq!(http.headers["X-Foo"], ["bar", "baz"]);
     for (block, text) in [
         (json!({"type": "nodes"}), "Must specify a handler"),
-        (json!({"type": "nodes", "handler_type": "mail"}), "Unsupported handler type: mail"),
-        (json!({"type": "nodes", "args": [], "handler": ""}), "Must specify a handler"),
+        (
+            json!({"type": "nodes", "handler_type": "mail"}),
+            "Unsupported handler type: mail",
+        ),
+        (
+            json!({"type": "nodes", "args": [], "handler": ""}),
+            "Must specify a handler",
+        ),
         (
             json!({"type": "nodes", "handler_type": "http", "http_handler_config": {"path": "x"}}),
             "Invalid path: expected an http:// or https:// URL",
@@ -118,8 +157,12 @@ async fn each_change_of_a_key_is_given_once_with_all_its_fields() {
         }]);
         respond(200, at, row.to_string())
     };
-    let agent =
-        Fake::script(vec![respond(404, 2, ""), pair("MQ==", 3), pair("MQ==", 3), pair("Mg==", 4)]);
+    let agent = Fake::script(vec![
+        respond(404, 2, ""),
+        pair("MQ==", 3),
+        pair("MQ==", 3),
+        pair("Mg==", 4),
+    ]);
     let fetch = |target| agent.fetch(target);
     let mut runner = Runner::new(plan(json!({"type": "key", "key": "w"})).unwrap());
     assert_eq!(runner.next(fetch).await.unwrap().value, Value::Null);
@@ -169,15 +212,27 @@ async fn an_index_that_goes_backwards_is_reset() {
 async fn only_new_events_are_reported() {
     let id = |n: u64| format!("00000000-0000-0000-0000-{n:012}");
     let events = |ids: &[u64]| {
-        let rows: Vec<String> =
-            ids.iter().map(|n| format!(r#"{{"ID":"{}","Name":"e"}}"#, id(*n))).collect();
+        let rows: Vec<String> = ids
+            .iter()
+            .map(|n| format!(r#"{{"ID":"{}","Name":"e"}}"#, id(*n)))
+            .collect();
         let last = ids.last().map_or(1, |n| value::event_index(&id(*n)));
         respond(200, last, format!("[{}]", rows.join(",")))
     };
     let agent = Fake::script(vec![events(&[1, 2]), events(&[1, 2, 3])]);
     let fetch = |target| agent.fetch(target);
     let mut runner = Runner::new(plan(json!({"type": "event", "name": "e"})).unwrap());
-    assert_eq!(runner.next(fetch).await.unwrap().value.as_array().unwrap().len(), 2);
+    assert_eq!(
+        runner
+            .next(fetch)
+            .await
+            .unwrap()
+            .value
+            .as_array()
+            .unwrap()
+            .len(),
+        2
+    );
     let second = runner.next(fetch).await.unwrap();
     assert_eq!(second.value.as_array().unwrap().len(), 1);
     assert_eq!(second.value[0]["ID"], id(3));
@@ -186,7 +241,11 @@ async fn only_new_events_are_reported() {
 #[tokio::test]
 async fn a_service_of_the_agent_is_followed_by_its_hash() {
     let service = |hash: &str| {
-        respond(200, 0, format!(r#"{{"ID":"web","Service":"web","ContentHash":"{hash}"}}"#))
+        respond(
+            200,
+            0,
+            format!(r#"{{"ID":"web","Service":"web","ContentHash":"{hash}"}}"#),
+        )
     };
     let agent = Fake::script(vec![service("aa"), service("bb")]);
     let fetch = |target| agent.fetch(target);
@@ -194,12 +253,18 @@ async fn a_service_of_the_agent_is_followed_by_its_hash() {
         Runner::new(plan(json!({"type": "agent_service", "service_id": "web"})).unwrap());
     assert_eq!(runner.next(fetch).await.unwrap().index, "aa");
     assert_eq!(runner.next(fetch).await.unwrap().index, "bb");
-    assert_eq!(agent.lines()[1], "GET /v1/agent/service/web?hash=aa&wait=300s");
+    assert_eq!(
+        agent.lines()[1],
+        "GET /v1/agent/service/web?hash=aa&wait=300s"
+    );
 }
 
 #[test]
 fn pauses_after_errors_grow_with_the_square_of_their_number() {
-    let seconds: Vec<u64> = [1, 2, 3, 6, 7, u32::MAX].iter().map(|n| pause(*n).as_secs()).collect();
+    let seconds: Vec<u64> = [1, 2, 3, 6, 7, u32::MAX]
+        .iter()
+        .map(|n| pause(*n).as_secs())
+        .collect();
     assert_eq!(seconds, [5, 20, 45, 180, 180, 180]);
 }
 
@@ -215,21 +280,34 @@ async fn a_handler_gets_the_value_on_stdin_and_the_index_in_its_environment() {
 
 #[tokio::test]
 async fn of_much_output_the_beginning_is_kept() {
-    let ran = shell("head -c 100000 /dev/zero").run(&change(json!(1))).await.unwrap();
+    let ran = shell("head -c 100000 /dev/zero")
+        .run(&change(json!(1)))
+        .await
+        .unwrap();
     assert_eq!(ran.output.len(), exec::OUTPUT_BYTES_MAX);
 }
 
 #[tokio::test]
 async fn a_program_that_does_not_read_its_input_is_fine() {
     let large = json!("x".repeat(1 << 20));
-    assert!(shell("exec true").run(&change(large)).await.unwrap().status.success());
+    assert!(
+        shell("exec true")
+            .run(&change(large))
+            .await
+            .unwrap()
+            .status
+            .success()
+    );
 }
 
 #[tokio::test]
 async fn a_program_that_hangs_ends_with_all_it_started() {
     let dir = std::env::temp_dir().join(format!("tribune-watch-{}", std::process::id()));
     let line = format!("sleep 600 & echo $! > {}; wait", dir.display());
-    let exec = Exec { args: Exec::in_shell(&line), timeout: Duration::from_secs(60) };
+    let exec = Exec {
+        args: Exec::in_shell(&line),
+        timeout: Duration::from_secs(60),
+    };
     let time_out = async {
         while !std::fs::read_to_string(&dir).is_ok_and(|pid| pid.ends_with('\n')) {
             tokio::task::yield_now().await;
@@ -250,12 +328,17 @@ async fn a_program_that_hangs_ends_with_all_it_started() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), gone).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(10), gone)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
 async fn background_processes_of_a_handler_do_not_delay_it() {
-    let ran = shell("sleep 5 & echo done").run(&change(json!(1))).await.unwrap();
+    let ran = shell("sleep 5 & echo done")
+        .run(&change(json!(1)))
+        .await
+        .unwrap();
     assert_eq!(ran.output, b"done\n");
 }
 
@@ -278,14 +361,33 @@ proptest! {
 
 #[test]
 fn a_query_for_instances_reads_the_service_or_its_members_of_the_mesh() {
-    let target = |query| crate::WatchPlan::of_instances(query).ok().map(|plan| plan.target);
+    let target = |query| {
+        crate::WatchPlan::of_instances(query)
+            .ok()
+            .map(|plan| plan.target)
+    };
     let tags = ["v1".to_owned()];
-    let web = crate::InstanceQuery { service: "web", ..Default::default() };
+    let web = crate::InstanceQuery {
+        service: "web",
+        ..Default::default()
+    };
     assert_eq!(target(web).unwrap(), "/v1/health/service/web");
-    let all =
-        crate::InstanceQuery { datacenter: "west", tags: &tags, filter: "f", is_mesh: true, ..web };
-    assert_eq!(target(all).unwrap(), "/v1/health/connect/web?tag=v1&filter=f&dc=west");
+    let all = crate::InstanceQuery {
+        datacenter: "west",
+        tags: &tags,
+        filter: "f",
+        is_mesh: true,
+        ..web
+    };
+    assert_eq!(
+        target(all).unwrap(),
+        "/v1/health/connect/web?tag=v1&filter=f&dc=west"
+    );
     for service in ["", ".."] {
-        assert_eq!(target(crate::InstanceQuery { service, ..web }), None, "{service}");
+        assert_eq!(
+            target(crate::InstanceQuery { service, ..web }),
+            None,
+            "{service}"
+        );
     }
 }

@@ -25,7 +25,10 @@ pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Re
     if status != 200 {
         return Err(Error::refusal(status, body));
     }
-    let refused = |cause: Cause| Error::Decode { path: plan.target.clone(), cause };
+    let refused = |cause: Cause| Error::Decode {
+        path: plan.target.clone(),
+        cause,
+    };
     let unexpected = || refused("not of the expected form".to_owned().into());
     let mut answer: Value = serde_json::from_slice(body).map_err(|error| refused(error.into()))?;
     let row: fn(&Value) -> Value = match plan.kind {
@@ -33,7 +36,10 @@ pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Re
         Kind::Nodes => |row| shown(&NODE, row),
         Kind::Service => instance,
         Kind::Query => {
-            answer = answer.get_mut("Nodes").map(Value::take).ok_or_else(unexpected)?;
+            answer = answer
+                .get_mut("Nodes")
+                .map(Value::take)
+                .ok_or_else(unexpected)?;
             instance
         }
         Kind::Checks => |row| shown(&CHECK, row),
@@ -119,8 +125,14 @@ fn service(value: &Value) -> Value {
     if let Some(config) = shown.pointer_mut("/Proxy/Config") {
         config.sort_all_objects();
     }
-    let upstreams = shown.pointer_mut("/Proxy/Upstreams").and_then(Value::as_array_mut);
-    for config in upstreams.into_iter().flatten().filter_map(|one| one.get_mut("Config")) {
+    let upstreams = shown
+        .pointer_mut("/Proxy/Upstreams")
+        .and_then(Value::as_array_mut);
+    for config in upstreams
+        .into_iter()
+        .flatten()
+        .filter_map(|one| one.get_mut("Config"))
+    {
         config.sort_all_objects();
     }
     shown
@@ -192,18 +204,27 @@ mod tests {
     use super::*;
 
     fn plan(kind: Kind) -> WatchPlan {
-        WatchPlan { kind, target: "/v1/test".into() }
+        WatchPlan {
+            kind,
+            target: "/v1/test".into(),
+        }
     }
 
     #[test]
     fn an_answer_of_another_form_is_an_error() {
         let nodes = plan(Kind::Nodes);
-        assert_eq!(value(&nodes, 200, b"null", 0).unwrap(), Value::Array(Vec::new()));
+        assert_eq!(
+            value(&nodes, 200, b"null", 0).unwrap(),
+            Value::Array(Vec::new())
+        );
         for body in ["{}", "1", "", "[", "\"x\""] {
             assert!(value(&nodes, 200, body.as_bytes(), 0).is_err(), "{body}");
         }
         let refused = value(&nodes, 403, b"Permission denied\n", 0).unwrap_err();
-        assert_eq!(refused.to_string(), "Unexpected response code: 403 (Permission denied)");
+        assert_eq!(
+            refused.to_string(),
+            "Unexpected response code: 403 (Permission denied)"
+        );
         assert_eq!(value(&plan(Kind::Key), 404, b"", 0).unwrap(), Value::Null);
     }
 

@@ -13,7 +13,9 @@ pub struct Parser<'a>(granit_parser::Parser<'a, StrInput<'a>>);
 
 impl<'a> Parser<'a> {
     pub fn new(text: &'a str, options: Options) -> Parser<'a> {
-        Parser(granit_parser::Parser::new_from_str_with_options(text, options))
+        Parser(granit_parser::Parser::new_from_str_with_options(
+            text, options,
+        ))
     }
 }
 

@@ -27,7 +27,10 @@ SecretID, Config.CACert and Config.ServiceAccountJWT may be @FILE.
 ",
     flags: &[
         Flag::text("config", "The JSON: a string, @FILE, or - for stdin."),
-        Flag::text("wait", "How long to wait for a leader with access control, such as 5m."),
+        Flag::text(
+            "wait",
+            "How long to wait for a leader with access control, such as 5m.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
@@ -47,7 +50,9 @@ struct AclFile {
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let json = load_text(console, required(flags, "config")?, "-config")?;
     if !json.trim_start().starts_with('{') {
-        return Err(Failure::text("-config is not a JSON object. For a file, use -config=@FILE"));
+        return Err(Failure::text(
+            "-config is not a JSON object. For a file, use -config=@FILE",
+        ));
     }
     let file: AclFile = serde_json::from_slice(json.as_bytes()).map_err(unreadable)?;
     let lists = [
@@ -56,14 +61,21 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         (Noun::Token, file.tokens),
         (Noun::Method, file.auth_methods),
     ];
-    lists.iter().try_for_each(|(noun, entries)| check_names(*noun, entries))?;
+    lists
+        .iter()
+        .try_for_each(|(noun, entries)| check_names(*noun, entries))?;
     let mut requests = Requests::new(console, flags)?;
     let mut wait = Wait::new(flags.duration("wait")?.unwrap_or_default());
     loop {
         wait_for_cluster(&mut requests, &mut wait);
-        let Err(failure) = apply(&mut requests, &lists) else { return Ok(()) };
+        let Err(failure) = apply(&mut requests, &lists) else {
+            return Ok(());
+        };
         // While the servers restart to turn access control on, the leader may still have it off.
-        let is_disabled = failure.text.as_ref().is_some_and(|text| text.contains(ACL_DISABLED));
+        let is_disabled = failure
+            .text
+            .as_ref()
+            .is_some_and(|text| text.contains(ACL_DISABLED));
         if !is_disabled || wait.is_over() {
             return Err(failure);
         }
@@ -74,20 +86,33 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn apply(requests: &mut Requests<'_>, lists: &[(Noun, Entries)]) -> Result<(), Failure> {
     for &(noun, ref entries) in lists {
         for mut entry in entries.iter().cloned() {
-            let rules = if noun == Noun::Method { entry.remove("BindingRules") } else { None };
-            let rules = rules.map(Entries::deserialize).transpose().map_err(unreadable)?;
+            let rules = if noun == Noun::Method {
+                entry.remove("BindingRules")
+            } else {
+                None
+            };
+            let rules = rules
+                .map(Entries::deserialize)
+                .transpose()
+                .map_err(unreadable)?;
             let name = store(requests, noun, entry.into())?;
             if let Some(rules) = rules {
                 replace_rules(requests, &name, rules)?;
             }
-            requests.console.line(&format!("Applied {} {name:?}", noun.words().0));
+            requests
+                .console
+                .line(&format!("Applied {} {name:?}", noun.words().0));
         }
     }
     Ok(())
 }
 
 fn name_field(noun: Noun) -> &'static str {
-    if noun == Noun::Token { "AccessorID" } else { "Name" }
+    if noun == Noun::Token {
+        "AccessorID"
+    } else {
+        "Name"
+    }
 }
 
 fn check_names(noun: Noun, entries: &Entries) -> Result<(), Failure> {
@@ -99,7 +124,9 @@ fn check_names(noun: Noun, entries: &Entries) -> Result<(), Failure> {
             return Err(Failure::text(format!("Each {what} needs the field {key}")));
         }
         if !seen.insert(name.to_lowercase()) {
-            return Err(Failure::text(format!("The {what} {name:?} is listed twice")));
+            return Err(Failure::text(format!(
+                "The {what} {name:?} is listed twice"
+            )));
         }
     }
     Ok(())
@@ -107,7 +134,9 @@ fn check_names(noun: Noun, entries: &Entries) -> Result<(), Failure> {
 
 fn wait_for_cluster(requests: &mut Requests<'_>, wait: &mut Wait) {
     while !wait.is_over() {
-        let Err(failure) = requests.get("policies", &[], "Waiting for the cluster") else { return };
+        let Err(failure) = requests.get("policies", &[], "Waiting for the cluster") else {
+            return;
+        };
         wait.pause(requests.console, failure);
     }
 }
@@ -121,7 +150,11 @@ struct Wait {
 
 impl Wait {
     fn new(limit: Duration) -> Self {
-        Wait { start: Instant::now(), limit, last_reason: None }
+        Wait {
+            start: Instant::now(),
+            limit,
+            last_reason: None,
+        }
     }
 
     fn is_over(&self) -> bool {
@@ -146,7 +179,9 @@ fn store(requests: &mut Requests<'_>, noun: Noun, mut entry: Value) -> Result<St
     for field in ["/SecretID", "/Config/CACert", "/Config/ServiceAccountJWT"] {
         if let Some(Value::String(word)) = entry.pointer_mut(field) {
             let field = field.trim_start_matches('/');
-            load_text(requests.console, word, field)?.trim().clone_into(word);
+            load_text(requests.console, word, field)?
+                .trim()
+                .clone_into(word);
             if word.is_empty() {
                 return Err(Failure::text(format!("{failure}: {field} is empty")));
             }
@@ -173,7 +208,9 @@ fn replace_rules(requests: &Requests<'_>, method: &str, rules: Entries) -> Resul
     let mut added = Vec::new();
     let result = rules.into_iter().try_for_each(|mut rule| {
         rule.insert("AuthMethod".to_owned(), method.into());
-        requests.send("PUT", "binding-rule", &rule.into(), &failure).map(|it| added.push(it))
+        requests
+            .send("PUT", "binding-rule", &rule.into(), &failure)
+            .map(|it| added.push(it))
     });
     for rule in if result.is_ok() { items(&old) } else { &added } {
         let path = format!("binding-rule/{}", text(rule, "ID"));

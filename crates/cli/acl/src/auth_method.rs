@@ -18,11 +18,23 @@ macro_rules! with_settings {
             Flag::text("display-name", "Its display name."),
             Flag::text("max-token-ttl", "How long its tokens last, such as 8h."),
             Flag::text("token-locality", "Whether its tokens are local or global."),
-            Flag::text("token-name-format", "The name of its tokens, with variables."),
-            Flag::text("config", "Its settings in JSON: a string, @FILE, or - for stdin."),
+            Flag::text(
+                "token-name-format",
+                "The name of its tokens, with variables.",
+            ),
+            Flag::text(
+                "config",
+                "Its settings in JSON: a string, @FILE, or - for stdin.",
+            ),
             Flag::text("kubernetes-host", "The URL of the Kubernetes API."),
-            Flag::text("kubernetes-ca-cert", "Its CA certificate: a string, or @FILE."),
-            Flag::text("kubernetes-service-account-jwt", "A token that may review tokens."),
+            Flag::text(
+                "kubernetes-ca-cert",
+                "Its CA certificate: a string, or @FILE.",
+            ),
+            Flag::text(
+                "kubernetes-service-account-jwt",
+                "A token that may review tokens.",
+            ),
             FORMAT_FLAG,
             META,
         ]
@@ -109,7 +121,9 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
-    let method = requests.chosen(Noun::Method).and_then(|old| filled(&mut requests, old))?;
+    let method = requests
+        .chosen(Noun::Method)
+        .and_then(|old| filled(&mut requests, old))?;
     requests.update(Noun::Method, &method)
 }
 
@@ -125,9 +139,11 @@ fn filled(requests: &mut Requests<'_>, mut method: Value) -> Result<Value, Failu
             .filter(Value::is_object)
             .ok_or(Failure::text("-config must be a JSON object"))?;
     }
-    for (flag, field) in
-        [("host", "Host"), ("ca-cert", "CACert"), ("service-account-jwt", "ServiceAccountJWT")]
-    {
+    for (flag, field) in [
+        ("host", "Host"),
+        ("ca-cert", "CACert"),
+        ("service-account-jwt", "ServiceAccountJWT"),
+    ] {
         if let Some(word) = requests.flags.given(&format!("kubernetes-{flag}")) {
             method["Config"][field] = load_text(requests.console, word, field)?.into();
         }

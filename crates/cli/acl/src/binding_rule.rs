@@ -9,11 +9,18 @@ use super::show::META;
 use super::{DESCRIPTION, ID, NO_MERGE};
 
 const METHOD: Flag = Flag::text("method", "The name of the auth method.");
-const SELECTOR: Flag = Flag::text("selector", "A filter on the claims. Without one, all match.");
-const TYPE: Flag =
-    Flag::text("bind-type", "service (the default), node, role, policy or templated-policy.");
-const BIND_NAME: Flag =
-    Flag::text("bind-name", "The name to bind to; may contain variables for claims.");
+const SELECTOR: Flag = Flag::text(
+    "selector",
+    "A filter on the claims. Without one, all match.",
+);
+const TYPE: Flag = Flag::text(
+    "bind-type",
+    "service (the default), node, role, policy or templated-policy.",
+);
+const BIND_NAME: Flag = Flag::text(
+    "bind-name",
+    "The name to bind to; may contain variables for claims.",
+);
 const VARIABLES: Flag = Flag::list("bind-vars", "For a templated policy: name=VALUE.");
 
 pub const COMMAND: Command = Command {
@@ -34,7 +41,16 @@ Creates a binding rule, and prints it.
 
     $ {program} acl binding-rule create -method=ci -bind-name=web
 ",
-    flags: &[METHOD, DESCRIPTION, SELECTOR, TYPE, BIND_NAME, VARIABLES, FORMAT_FLAG, META],
+    flags: &[
+        METHOD,
+        DESCRIPTION,
+        SELECTOR,
+        TYPE,
+        BIND_NAME,
+        VARIABLES,
+        FORMAT_FLAG,
+        META,
+    ],
     run: Run::Flags(create),
     ..Command::FOR_SERVERS
 };
@@ -69,7 +85,17 @@ pub const UPDATE: Command = Command {
     help: "
 Changes a binding rule. Fields that you omit are left unchanged.
 ",
-    flags: &[ID, NO_MERGE, DESCRIPTION, SELECTOR, TYPE, BIND_NAME, VARIABLES, FORMAT_FLAG, META],
+    flags: &[
+        ID,
+        NO_MERGE,
+        DESCRIPTION,
+        SELECTOR,
+        TYPE,
+        BIND_NAME,
+        VARIABLES,
+        FORMAT_FLAG,
+        META,
+    ],
     run: Run::Flags(update),
     ..Command::FOR_SERVERS
 };
@@ -91,7 +117,9 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
-    let rule = requests.chosen(Noun::BindingRule).and_then(|old| filled(&requests, old))?;
+    let rule = requests
+        .chosen(Noun::BindingRule)
+        .and_then(|old| filled(&requests, old))?;
     requests.update(Noun::BindingRule, &rule)
 }
 

@@ -26,7 +26,9 @@ type Params = BTreeMap<String, String>;
 
 /// Returns the token.
 pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Value, Failure> {
-    let address = requests.flags.text_or("oidc-callback-listen-addr", "localhost:8550");
+    let address = requests
+        .flags
+        .text_or("oidc-callback-listen-addr", "localhost:8550");
     let listener = tribune_os::net::sockets::listen_at(address)
         .map_err(|why| Failure::text(format!("Error listening at {address}: {why}")))?;
     login["RedirectURI"] = format!("http://{address}/oidc/callback").into();
@@ -34,7 +36,9 @@ pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Val
     let page = requests.send("POST", "oidc/auth-url", &login, FAILURE)?;
     let page = text(&page, "AuthURL");
     let shown = tribune_api::visible::line(page);
-    requests.console.eprint(&format!("Complete the login in your browser:\n\n    {shown}\n\n"));
+    requests.console.eprint(&format!(
+        "Complete the login in your browser:\n\n    {shown}\n\n"
+    ));
     if requests.console.is_terminal() && page.starts_with("https://") {
         let _ = process::Command::new(BROWSER_OPENER)
             .arg(page)
@@ -43,9 +47,13 @@ pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Val
             .spawn();
     }
     let state = params(page).remove("state").unwrap_or_default();
-    let returned = requests.console.wait(await_browser(listener, state.clone()), FAILURE)?;
+    let returned = requests
+        .console
+        .wait(await_browser(listener, state.clone()), FAILURE)?;
     if let Some(why) = returned.get("error_description").or(returned.get("error")) {
-        return Err(Failure::text(format!("{FAILURE}: the provider says {why:?}")));
+        return Err(Failure::text(format!(
+            "{FAILURE}: the provider says {why:?}"
+        )));
     }
     (login["State"], login["Code"]) = (state.into(), json!(returned.get("code")));
     requests.send("POST", "oidc/callback", &login, FAILURE)
@@ -60,16 +68,29 @@ async fn await_browser(listener: std::net::TcpListener, state: String) -> io::Re
             // The first one counts.
             let _ = sender.try_send(params);
         }
-        Reply::text(StatusCode::OK, "You can close this page, and return to the terminal.\n")
+        Reply::text(
+            StatusCode::OK,
+            "You can close this page, and return to the terminal.\n",
+        )
     };
     let end = timeout(LOGIN_TIME_MAX, returned.recv());
-    let params = pages::serve(TcpListener::from_std(listener)?, page, end).await.ok().flatten();
+    let params = pages::serve(TcpListener::from_std(listener)?, page, end)
+        .await
+        .ok()
+        .flatten();
     params.ok_or_else(|| io::Error::other("the browser did not come back within ten minutes"))
 }
 
 fn params(url: &str) -> Params {
-    let decoded =
-        |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into();
-    let pairs = url.split(['?', '&']).filter_map(|pair| pair.split_once('='));
-    pairs.map(|(name, value)| (name.to_owned(), decoded(value))).collect_map()
+    let decoded = |text: &str| {
+        percent_decode_str(&text.replace('+', " "))
+            .decode_utf8_lossy()
+            .into()
+    };
+    let pairs = url
+        .split(['?', '&'])
+        .filter_map(|pair| pair.split_once('='));
+    pairs
+        .map(|(name, value)| (name.to_owned(), decoded(value)))
+        .collect_map()
 }

@@ -26,14 +26,20 @@ pub(super) use with_grants;
 
 pub(super) const TEMPLATE: Flag =
     Flag::text("templated-policy", "A templated policy, by its name.");
-pub(super) const TEMPLATE_FILE: Flag =
-    Flag::text("templated-policy-file", "A file with templated policies, in HCL or JSON.");
+pub(super) const TEMPLATE_FILE: Flag = Flag::text(
+    "templated-policy-file",
+    "A file with templated policies, in HCL or JSON.",
+);
 pub(super) const APPEND_TEMPLATE: Flag =
     Flag::text("append-templated-policy", "Adds a templated policy.");
-pub(super) const APPEND_TEMPLATE_FILE: Flag =
-    Flag::text("append-templated-policy-file", "Adds the templated policies in a file.");
-pub(super) const REPLACE_TEMPLATE: Flag =
-    Flag::text("replace-templated-policy", "Replaces all templated policies with this one.");
+pub(super) const APPEND_TEMPLATE_FILE: Flag = Flag::text(
+    "append-templated-policy-file",
+    "Adds the templated policies in a file.",
+);
+pub(super) const REPLACE_TEMPLATE: Flag = Flag::text(
+    "replace-templated-policy",
+    "Replaces all templated policies with this one.",
+);
 pub(super) const REPLACE_TEMPLATE_FILE: Flag = Flag::text(
     "replace-templated-policy-file",
     "Replaces all templated policies with the ones in a file.",
@@ -87,8 +93,12 @@ pub(super) fn fill(
             );
             if !new.is_empty() {
                 has_any = true;
-                object[field] =
-                    items(&object[field]).iter().filter(|_| adds).cloned().chain(new).collect();
+                object[field] = items(&object[field])
+                    .iter()
+                    .filter(|_| adds)
+                    .cloned()
+                    .chain(new)
+                    .collect();
             }
         }
     }
@@ -101,14 +111,18 @@ fn service(text: &str) -> Result<Value, Failure> {
         [name, all] => {
             Ok(json!({ "ServiceName": name, "Datacenters": Value::from_iter(all.split(',')) }))
         }
-        _ => Err(Failure::text(format!("Malformed -service-identity argument: {text:?}"))),
+        _ => Err(Failure::text(format!(
+            "Malformed -service-identity argument: {text:?}"
+        ))),
     }
 }
 
 fn node(text: &str) -> Result<Value, Failure> {
     match *text.split(':').collect::<Vec<_>>() {
         [name, datacenter] => Ok(json!({ "NodeName": name, "Datacenter": datacenter })),
-        _ => Err(Failure::text(format!("Malformed -node-identity argument: {text:?}"))),
+        _ => Err(Failure::text(format!(
+            "Malformed -node-identity argument: {text:?}"
+        ))),
     }
 }
 
@@ -124,7 +138,9 @@ pub(super) fn templates(
     if let Some(name) = flags.given(name_flag) {
         all.push(template(name, variables(flags.list("var"), ':')?));
     }
-    let Some(file) = flags.given(file_flag) else { return Ok(all) };
+    let Some(file) = flags.given(file_flag) else {
+        return Ok(all);
+    };
     let content = load_text(requests.console, &format!("@{file}"), "templated policies")?;
     let root = if content.trim_start().starts_with('{') {
         tribune_config::json::parse(&content)
@@ -133,18 +149,25 @@ pub(super) fn templates(
     };
     let root =
         root.map_err(|why| Failure::text(format!("{file}:{}: {}", why.position, why.message)))?;
-    let tribune_config::value::Data::Object(blocks) = root.data else { return Ok(all) };
+    let tribune_config::value::Data::Object(blocks) = root.data else {
+        return Ok(all);
+    };
     for block in blocks {
-        let (true, Value::Object(named)) =
-            (block.key.eq_ignore_ascii_case("TemplatedPolicy"), block.value.to_json())
-        else {
+        let (true, Value::Object(named)) = (
+            block.key.eq_ignore_ascii_case("TemplatedPolicy"),
+            block.value.to_json(),
+        ) else {
             return Err(Failure::text(format!(
                 "{file}:{}: expected a block TemplatedPolicy",
                 block.position
             )));
         };
         for (name, value) in named {
-            let each = if let Value::Array(each) = value { each } else { vec![value] };
+            let each = if let Value::Array(each) = value {
+                each
+            } else {
+                vec![value]
+            };
             all.extend(each.into_iter().map(|variables| template(&name, variables)));
         }
     }
@@ -155,8 +178,11 @@ pub(super) fn templates(
 pub(super) fn variables(pairs: &[String], separator: char) -> Result<Value, Failure> {
     let mut all = Value::Null;
     for pair in pairs {
-        let malformed =
-            || Failure::text(format!("Malformed variable {pair:?}: write name{separator}VALUE"));
+        let malformed = || {
+            Failure::text(format!(
+                "Malformed variable {pair:?}: write name{separator}VALUE"
+            ))
+        };
         let (name, value) = pair.split_once(separator).ok_or_else(malformed)?;
         all[name] = value.into();
     }

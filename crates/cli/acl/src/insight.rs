@@ -10,8 +10,10 @@ use tribune_ordering::Order as _;
 use super::requests::{Noun, Requests, required};
 use super::show::{self};
 
-const ACCESSOR: Flag =
-    Flag::text("accessor-id", "The accessor of the token, a prefix of it, or \"anonymous\".");
+const ACCESSOR: Flag = Flag::text(
+    "accessor-id",
+    "The accessor of the token, a prefix of it, or \"anonymous\".",
+);
 const RECURSE: Flag = Flag::bool("recurse", "Ask for every name that begins with NAME.");
 /// The exit code for the answer no.
 const EXIT_NO: u8 = 2;
@@ -77,8 +79,10 @@ policy to deny.
 fn explain(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let requests = Requests::new(console, flags)?;
     let mut params = question(flags)?;
-    let accessor =
-        flags.given("accessor-id").map(|id| requests.whole_id(Noun::Token, id)).transpose()?;
+    let accessor = flags
+        .given("accessor-id")
+        .map(|id| requests.whole_id(Noun::Token, id))
+        .transpose()?;
     params.extend(accessor.as_deref().map(|id| ("accessor", id)));
     let answer = requests.get("explain", &params, "Error reading the permissions")?;
     let Explanation { allow, reason, .. } = recode(&answer);
@@ -89,7 +93,11 @@ fn explain(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         &answer,
         &format!("{}: {reason}\n", if allow { "Allowed" } else { "Denied" }),
     )?;
-    if allow { Ok(()) } else { Err(Failure::code(EXIT_NO)) }
+    if allow {
+        Ok(())
+    } else {
+        Err(Failure::code(EXIT_NO))
+    }
 }
 
 fn who_can(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -101,7 +109,12 @@ fn who_can(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let rows = recode::<Vec<Explanation>>(&answer)
         .into_iter()
         .map(|token| [token.accessor_id, token.description, token.reason]);
-    show::print(console, flags, &answer, &titled(["AccessorID", "Description", "Why"], rows))
+    show::print(
+        console,
+        flags,
+        &answer,
+        &titled(["AccessorID", "Description", "Why"], rows),
+    )
 }
 
 fn question(flags: &Parsed) -> Result<Vec<(&'static str, &str)>, Failure> {
@@ -122,7 +135,10 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let without_token = flags.without("token");
     let (flags, accessor) = match flags.given("accessor-id") {
         Some(accessor) => (flags, accessor),
-        None => (&without_token, required(flags, "token").or(required(flags, "accessor-id"))?),
+        None => (
+            &without_token,
+            required(flags, "token").or(required(flags, "accessor-id"))?,
+        ),
     };
     let requests = Requests::new(console, flags)?;
     // Somebody may pass a secret by mistake. The agent hides this parameter in its log.
@@ -143,12 +159,20 @@ fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let usage: Usage = recode(&answer);
     let mut shown = completeness(&usage);
     for agent in &usage.missing_tokens {
-        let line = format!("{} lacks a valid token for: {}", agent.node, agent.kinds.join(", "));
+        let line = format!(
+            "{} lacks a valid token for: {}",
+            agent.node,
+            agent.kinds.join(", ")
+        );
         shown += &format!("{}\n", visible::line(&line));
     }
-    let clients = usage.uses.into_iter().filter(|used| !used.client.is_empty());
-    let mut rows: Vec<_> =
-        clients.map(|used| [used.node, used.client, used.rule, used.count.to_string()]).collect();
+    let clients = usage
+        .uses
+        .into_iter()
+        .filter(|used| !used.client.is_empty());
+    let mut rows: Vec<_> = clients
+        .map(|used| [used.node, used.client, used.rule, used.count.to_string()])
+        .collect();
     rows.order();
     shown += &match rows.is_empty() {
         true => "No program has sent an HTTP request without a token.\n".to_owned(),
@@ -180,5 +204,11 @@ fn titled<const N: usize>(
     titles: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
-    table(&[titles.map(str::to_owned)].into_iter().chain(rows).map(Vec::from).collect::<Vec<_>>())
+    table(
+        &[titles.map(str::to_owned)]
+            .into_iter()
+            .chain(rows)
+            .map(Vec::from)
+            .collect::<Vec<_>>(),
+    )
 }

@@ -76,13 +76,19 @@ fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         [] => String::new(),
         [file] => load_text(
             console,
-            &if file == "-" { file.clone() } else { format!("@{file}") },
+            &if file == "-" {
+                file.clone()
+            } else {
+                format!("@{file}")
+            },
             "the secret",
         )?,
         _ => return Err(Failure::text("Too many arguments (expected at most 1)")),
     };
     if !flags.words.is_empty() && secret.trim().is_empty() {
-        return Err(Failure::text("The secret file is empty. Leave it out for a random one"));
+        return Err(Failure::text(
+            "The secret file is empty. Leave it out for a random one",
+        ));
     }
     let body = json!({ "BootstrapSecret": secret.trim() });
     let token = Requests::new(console, flags)?.send(
@@ -109,7 +115,9 @@ fn set_agent_token(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     let secret = load_text(console, word, "the token")?;
     // A failed command before this one in a pipe must not remove the token.
     if !word.is_empty() && secret.trim().lines().count() != 1 {
-        return Err(Failure::text("The token must be one line. To remove it, pass \"\" as TOKEN"));
+        return Err(Failure::text(
+            "The token must be one line. To remove it, pass \"\" as TOKEN",
+        ));
     }
     let body = json!({ "Token": secret.trim() });
     let client = console.client(flags)?;

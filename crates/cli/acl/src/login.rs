@@ -27,8 +27,14 @@ you can read. A program presents a JWT; a person logs in with a browser.
         Flag::text("type", "Its type: jwt, kubernetes or oidc."),
         Flag::text("bearer-token-file", "The file with the JWT."),
         Flag::text("token-sink-file", "The file for the new token."),
-        Flag::map("meta", "KEY=VALUE for the description of the token. May be repeated."),
-        Flag::text("oidc-callback-listen-addr", "Where the browser returns: localhost:8550."),
+        Flag::map(
+            "meta",
+            "KEY=VALUE for the description of the token. May be repeated.",
+        ),
+        Flag::text(
+            "oidc-callback-listen-addr",
+            "Where the browser returns: localhost:8550.",
+        ),
     ],
     run: Run::Flags(login),
     ..Command::FOR_SERVERS
@@ -47,11 +53,19 @@ Deletes the token of this request, if it was created by a login.
 };
 
 fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let required =
-        |name| required(flags, name).map_err(|failure| Failure { shows_usage: false, ..failure });
+    let required = |name| {
+        required(flags, name).map_err(|failure| Failure {
+            shows_usage: false,
+            ..failure
+        })
+    };
     let (method, sink) = (required("method")?, Path::new(required("token-sink-file")?));
     let unwritable = |why: io::Error| {
-        Failure::text(format!("Error writing {}: {}", sink.display(), io_text(&why)))
+        Failure::text(format!(
+            "Error writing {}: {}",
+            sink.display(),
+            io_text(&why)
+        ))
     };
     if sink.is_dir() {
         return Err(unwritable(io::Error::other("is a directory")));
@@ -65,13 +79,19 @@ fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else {
         let bearer = tribune_client::token_file(required("bearer-token-file")?);
         let bearer = bearer.map_err(|why| {
-            Failure::text(why.to_string().trim_start_matches("Error loading token file: "))
+            Failure::text(
+                why.to_string()
+                    .trim_start_matches("Error loading token file: "),
+            )
         })?;
         login["BearerToken"] = bearer.secret().into();
         requests.send("POST", "login", &login, "Error logging in")?
     };
-    file.write_all(text(&token, "SecretID").as_bytes()).map_err(unwritable)?;
-    file.persist(sink).map(drop).map_err(|why| unwritable(why.error))
+    file.write_all(text(&token, "SecretID").as_bytes())
+        .map_err(unwritable)?;
+    file.persist(sink)
+        .map(drop)
+        .map_err(|why| unwritable(why.error))
 }
 
 fn logout(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

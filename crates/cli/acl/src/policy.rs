@@ -11,8 +11,10 @@ use super::requests::{Noun, Requests, required};
 use super::show::META;
 use super::{DESCRIPTION, ID, NAME, NO_MERGE};
 
-const RULES: Flag =
-    Flag::text("rules", "The rules in HCL or JSON: a string, @FILE, or - for stdin.");
+const RULES: Flag = Flag::text(
+    "rules",
+    "The rules in HCL or JSON: a string, @FILE, or - for stdin.",
+);
 const DATACENTER: Flag = Flag::list(
     "valid-datacenter",
     "A datacenter in which it applies. Without one, it applies in all.",
@@ -70,7 +72,16 @@ pub const UPDATE: Command = Command {
     help: "
 Changes a policy. Fields that you omit are left unchanged.
 ",
-    flags: &[ID, NAME, DESCRIPTION, RULES, DATACENTER, NO_MERGE, FORMAT_FLAG, META],
+    flags: &[
+        ID,
+        NAME,
+        DESCRIPTION,
+        RULES,
+        DATACENTER,
+        NO_MERGE,
+        FORMAT_FLAG,
+        META,
+    ],
     run: Run::Flags(update),
     ..Command::FOR_SERVERS
 };
@@ -84,12 +95,17 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
-    let policy = requests.chosen(Noun::Policy).and_then(|old| filled(&mut requests, old))?;
+    let policy = requests
+        .chosen(Noun::Policy)
+        .and_then(|old| filled(&mut requests, old))?;
     requests.update(Noun::Policy, &policy)
 }
 
 fn filled(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failure> {
-    requests.fill(&mut policy, &[("name", "Name"), ("description", "Description")]);
+    requests.fill(
+        &mut policy,
+        &[("name", "Name"), ("description", "Description")],
+    );
     if let Some(word) = requests.flags.text("rules") {
         let rules = load_text(requests.console, word, "rules")?;
         let warnings = match tribune_config::policy::parse(&rules) {
@@ -101,7 +117,9 @@ fn filled(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failu
             Err(_) if requests.console.is_consul() => Vec::new(),
             Err(error) => Vec::from_iter(error.hint()),
         };
-        warnings.iter().for_each(|why| requests.console.error(&format!("Warning: {why}")));
+        warnings
+            .iter()
+            .for_each(|why| requests.console.error(&format!("Warning: {why}")));
         policy["Rules"] = rules.into();
     }
     if let datacenters @ [_, ..] = requests.flags.list("valid-datacenter") {

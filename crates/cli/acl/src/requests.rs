@@ -55,10 +55,12 @@ impl Noun {
     pub fn read(self, console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let mut requests = Requests::new(console, flags)?;
         let found = match (flags.given("id"), flags.given("name")) {
-            (None, Some(name)) => requests.named(self, name)?.ok_or(Failure::text(match self {
-                Noun::Policy => format!("Error policy not found: {name}"),
-                _ => format!("{} not found with name {name:?}", self.title()),
-            }))?,
+            (None, Some(name)) => requests
+                .named(self, name)?
+                .ok_or(Failure::text(match self {
+                    Noun::Policy => format!("Error policy not found: {name}"),
+                    _ => format!("{} not found with name {name:?}", self.title()),
+                }))?,
             _ => requests.chosen(self)?,
         };
         show::one(console, flags, self, &found)
@@ -68,7 +70,12 @@ impl Noun {
         let mut requests = Requests::new(console, flags)?;
         let id = requests.chosen_id(self)?;
         let failure = format!("Error deleting {} {id:?}", self.name());
-        requests.send("DELETE", &format!("{}/{id}", self.route()), &Value::Null, &failure)?;
+        requests.send(
+            "DELETE",
+            &format!("{}/{id}", self.route()),
+            &Value::Null,
+            &failure,
+        )?;
         console.line(&format!("{} {id:?} deleted successfully", self.title()));
         Ok(())
     }
@@ -87,7 +94,11 @@ impl<'a> Requests<'a> {
     pub fn new(console: &'a mut Console, flags: &'a Parsed) -> Result<Self, Failure> {
         // A new secret must not be lost to a mistake in the format.
         wants_json(flags)?;
-        Ok(Requests { client: console.client(flags)?, console, flags })
+        Ok(Requests {
+            client: console.client(flags)?,
+            console,
+            flags,
+        })
     }
 
     pub fn get(
@@ -96,7 +107,8 @@ impl<'a> Requests<'a> {
         params: &[(&'static str, &str)],
         failure: &str,
     ) -> Result<Value, Failure> {
-        self.console.wait(raw::get(&self.client, ROUTES, path, params), failure)
+        self.console
+            .wait(raw::get(&self.client, ROUTES, path, params), failure)
     }
 
     pub fn send(
@@ -106,12 +118,17 @@ impl<'a> Requests<'a> {
         body: &Value,
         failure: &str,
     ) -> Result<Value, Failure> {
-        self.console.wait(raw::send(&self.client, method, ROUTES, path, body), failure)
+        self.console
+            .wait(raw::send(&self.client, method, ROUTES, path, body), failure)
     }
 
     pub fn create(self, noun: Noun, new: &Value) -> Result<(), Failure> {
-        let made =
-            self.send("PUT", &noun.route(), new, &format!("Failed to create new {}", noun.name()))?;
+        let made = self.send(
+            "PUT",
+            &noun.route(),
+            new,
+            &format!("Failed to create new {}", noun.name()),
+        )?;
         show::one(self.console, self.flags, noun, &made)
     }
 
@@ -136,8 +153,11 @@ impl<'a> Requests<'a> {
         let id = self.chosen_id(noun)?;
         let expanded = self.flags.bool("expanded").then_some(("expanded", "true"));
         let failure = format!("Error reading {} {id:?}", noun.name());
-        let mut found =
-            self.get(&format!("{}/{id}", noun.route()), expanded.as_slice(), &failure)?;
+        let mut found = self.get(
+            &format!("{}/{id}", noun.route()),
+            expanded.as_slice(),
+            &failure,
+        )?;
         if let (Value::Object(fields), true) = (&mut found, self.flags.bool("no-merge")) {
             fields.retain(|name, _| ["ID", "Name", "Type", "AuthMethod"].contains(&name.as_str()));
         }
@@ -147,21 +167,32 @@ impl<'a> Requests<'a> {
     pub fn chosen_id(&mut self, noun: Noun) -> Result<String, Failure> {
         let flags = self.flags;
         if noun == Noun::Token && flags.given("id").is_some() {
-            self.console.error("Use the -accessor-id parameter to specify token by Accessor ID");
+            self.console
+                .error("Use the -accessor-id parameter to specify token by Accessor ID");
         }
-        match (noun, flags.given("accessor-id").or(flags.given("id")), flags.given("name")) {
+        match (
+            noun,
+            flags.given("accessor-id").or(flags.given("id")),
+            flags.given("name"),
+        ) {
             (_, Some(id), _) => self.whole_id(noun, id),
             (Noun::Token, ..) => Err(Failure::text("Must specify the -accessor-id parameter")),
             (Noun::BindingRule, ..) => Err(Failure::text("Must specify the -id parameter")),
-            (Noun::Method, _, name) => {
-                name.map(str::to_owned).ok_or(Failure::text("Must specify the -name parameter"))
-            }
-            (.., None) => Err(Failure::text("Must specify either the -id or -name parameters")),
+            (Noun::Method, _, name) => name
+                .map(str::to_owned)
+                .ok_or(Failure::text("Must specify the -name parameter")),
+            (.., None) => Err(Failure::text(
+                "Must specify either the -id or -name parameters",
+            )),
             (.., Some(name)) => {
                 let (what, colon) = (noun.name(), if noun == Noun::Policy { ":" } else { "" });
                 let missing =
                     format!("Error determining {what} ID: No such {what} with name{colon} {name}");
-                Ok(text(&self.named(noun, name)?.ok_or(Failure::text(missing))?, "ID").to_owned())
+                Ok(text(
+                    &self.named(noun, name)?.ok_or(Failure::text(missing))?,
+                    "ID",
+                )
+                .to_owned())
             }
         }
     }
@@ -179,8 +210,10 @@ impl<'a> Requests<'a> {
         let (what, list, field) = noun.words();
         let failure = format!("Error determining {what} ID");
         let all = self.get(list, &[], &failure)?;
-        let mut ids =
-            items(&all).iter().map(|row| text(row, field)).filter(|id| id.starts_with(start));
+        let mut ids = items(&all)
+            .iter()
+            .map(|row| text(row, field))
+            .filter(|id| id.starts_with(start));
         let why = match (ids.next(), ids.next()) {
             (Some(id), None) => return Ok(id.to_owned()),
             (Some(_), _) => format!("Partial {what} ID is not unique"),
@@ -193,20 +226,26 @@ impl<'a> Requests<'a> {
     }
 
     fn named(&self, noun: Noun, name: &str) -> Result<Option<Value>, Failure> {
-        let path =
-            format!("{}/{}{name}", noun.route(), if noun == Noun::Method { "" } else { "name/" });
+        let path = format!(
+            "{}/{}{name}",
+            noun.route(),
+            if noun == Noun::Method { "" } else { "name/" }
+        );
         let read = async {
             match raw::get(&self.client, ROUTES, &path, &[]).await {
                 Err(error) if error.status() == Some(404) => Ok(None),
                 found => found.map(Some),
             }
         };
-        self.console.wait(read, &format!("Error reading {} {name:?}", noun.name()))
+        self.console
+            .wait(read, &format!("Error reading {} {name:?}", noun.name()))
     }
 }
 
 pub(super) fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
-    flags.given(name).ok_or_else(|| Failure::with_usage(format!("Missing required '-{name}' flag")))
+    flags
+        .given(name)
+        .ok_or_else(|| Failure::with_usage(format!("Missing required '-{name}' flag")))
 }
 
 pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {

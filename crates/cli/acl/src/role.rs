@@ -92,9 +92,9 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    flags
-        .given("id")
-        .ok_or(Failure::text("Cannot update a role without specifying the -id parameter"))?;
+    flags.given("id").ok_or(Failure::text(
+        "Cannot update a role without specifying the -id parameter",
+    ))?;
     let mut requests = Requests::new(console, flags)?;
     let mut role = requests.chosen(Noun::Role)?;
     grants::fill(&mut requests, &mut role, true)?;

@@ -34,16 +34,39 @@ pub(super) fn list(
     rows: &Value,
 ) -> Result<(), Failure> {
     let entry = |row: &Value| {
-        let (title, all) =
-            (if noun == Noun::BindingRule { "ID" } else { "Name" }, whole(flags, noun, row));
-        let lines = all.lines().filter(|line| !line.starts_with(&format!("{title}:")));
+        let (title, all) = (
+            if noun == Noun::BindingRule {
+                "ID"
+            } else {
+                "Name"
+            },
+            whole(flags, noun, row),
+        );
+        let lines = all
+            .lines()
+            .filter(|line| !line.starts_with(&format!("{title}:")));
         let lines: String = lines.map(|line| format!("   {line}\n")).collect();
-        if noun == Noun::Token { all } else { format!("{}:\n{lines}", text(row, title)) }
+        if noun == Noun::Token {
+            all
+        } else {
+            format!("{}:\n{lines}", text(row, title))
+        }
     };
-    let entries: Vec<String> = items(&with_escaped_line_breaks(rows)).iter().map(entry).collect();
+    let entries: Vec<String> = items(&with_escaped_line_breaks(rows))
+        .iter()
+        .map(entry)
+        .collect();
     let separator = if noun == Noun::Token { "\n" } else { "" };
     let shown = entries.join(separator);
-    print(console, flags, &items(rows).iter().map(|row| in_go_order(noun, row)).collect(), &shown)
+    print(
+        console,
+        flags,
+        &items(rows)
+            .iter()
+            .map(|row| in_go_order(noun, row))
+            .collect(),
+        &shown,
+    )
 }
 
 /// A copy with line breaks escaped, except in `Rules` and `Config`.
@@ -99,7 +122,9 @@ fn in_go_order(noun: Noun, row: &Value) -> Value {
 fn whole(flags: &Parsed, noun: Noun, row: &Value) -> String {
     let mut shown = fields(flags, noun, row);
     for (title, field) in GRANTS {
-        let lines = items(&row[field]).iter().map(|grant| indent(&grant_line(field, grant), "   "));
+        let lines = items(&row[field])
+            .iter()
+            .map(|grant| indent(&grant_line(field, grant), "   "));
         shown += &section(title, lines.collect());
     }
     if let Some(name) = row["BindVars"]["name"].as_str() {
@@ -132,14 +157,32 @@ fn fields(flags: &Parsed, noun: Noun, row: &Value) -> String {
                 "Expiration Time?",
             ],
         ),
-        Noun::Method => {
-            (15, &["Name", "Type", "DisplayName?", "Description", "MaxTokenTTL?", "TokenLocality?"])
-        }
-        Noun::BindingRule => {
-            (14, &["ID", "AuthMethod", "Description", "BindType", "BindName", "Selector"])
-        }
+        Noun::Method => (
+            15,
+            &[
+                "Name",
+                "Type",
+                "DisplayName?",
+                "Description",
+                "MaxTokenTTL?",
+                "TokenLocality?",
+            ],
+        ),
+        Noun::BindingRule => (
+            14,
+            &[
+                "ID",
+                "AuthMethod",
+                "Description",
+                "BindType",
+                "BindName",
+                "Selector",
+            ],
+        ),
     };
-    let meta = ["Hash?", "Create Index", "Modify Index"].iter().filter(|_| flags.bool("meta"));
+    let meta = ["Hash?", "Create Index", "Modify Index"]
+        .iter()
+        .filter(|_| flags.bool("meta"));
     let line = |label: &&str| {
         let value = match &row[label.replace([' ', '?'], "")] {
             Value::Null if label.ends_with('?') => return None,
@@ -165,7 +208,10 @@ const GRANTS: [(&str, &str); 5] = [
 ];
 
 fn grant_line(field: &str, grant: &Value) -> String {
-    let (of, datacenters) = (|name| text(grant, name), joined(&grant["Datacenters"], "all"));
+    let (of, datacenters) = (
+        |name| text(grant, name),
+        joined(&grant["Datacenters"], "all"),
+    );
     match field {
         "ServiceIdentities" => format!("{} (Datacenters: {datacenters})", of("ServiceName")),
         "NodeIdentities" => format!("{} (Datacenter: {})", of("NodeName"), of("Datacenter")),
@@ -204,26 +250,41 @@ fn expanded(token: &Value) -> String {
 /// The grants of the token, or of one of its roles.
 fn with_rules(token: &Value, holder: &Value) -> String {
     let block = |field: &str, grant: &Value| {
-        let all = items(&token["ExpandedPolicies"]).iter().chain(items(&token["ExpandedRoles"]));
+        let all = items(&token["ExpandedPolicies"])
+            .iter()
+            .chain(items(&token["ExpandedRoles"]));
         let row = all.into_iter().find(|row| is_source(field, grant, row))?;
         let (head, id) = match field {
             "Policies" => (format!("Policy Name: {}", text(row, "Name")), true),
             "Roles" => (format!("Role Name: {}", text(row, "Name")), true),
             _ => (format!("Name: {}", grant_line(field, grant)), false),
         };
-        let id = if id { format!("ID: {}\n", text(row, "ID")) } else { String::new() };
+        let id = if id {
+            format!("ID: {}\n", text(row, "ID"))
+        } else {
+            String::new()
+        };
         let rest = match row["Rules"].as_str() {
-            Some(rules) => section("Rules", indent(&format!("{}\n\n", rules.trim_start()), "\t")),
+            Some(rules) => section(
+                "Rules",
+                indent(&format!("{}\n\n", rules.trim_start()), "\t"),
+            ),
             None => with_rules(token, row),
         };
-        let body = indent(&format!("{id}Description: {}\n{rest}", text(row, "Description")), "\t");
+        let body = indent(
+            &format!("{id}Description: {}\n{rest}", text(row, "Description")),
+            "\t",
+        );
         Some(indent(&format!("{head}\n{body}"), "\t"))
     };
     GRANTS
         .map(|(title, field)| {
             section(
                 title,
-                items(&holder[field]).iter().filter_map(|grant| block(field, grant)).collect(),
+                items(&holder[field])
+                    .iter()
+                    .filter_map(|grant| block(field, grant))
+                    .collect(),
             )
         })
         .concat()
@@ -234,7 +295,10 @@ fn is_source(field: &str, grant: &Value, row: &Value) -> bool {
     let (template, name) = match field {
         "ServiceIdentities" => ("builtin/service", &grant["ServiceName"]),
         "NodeIdentities" => ("builtin/node", &grant["NodeName"]),
-        "TemplatedPolicies" => (text(grant, "TemplateName"), &grant["TemplateVariables"]["name"]),
+        "TemplatedPolicies" => (
+            text(grant, "TemplateName"),
+            &grant["TemplateVariables"]["name"],
+        ),
         _ => return row["ID"] == grant["ID"],
     };
     text(row, "Description").ends_with(template)
@@ -242,14 +306,24 @@ fn is_source(field: &str, grant: &Value, row: &Value) -> bool {
 }
 
 fn section(title: &str, body: String) -> String {
-    if body.is_empty() { body } else { format!("{title}:\n{body}") }
+    if body.is_empty() {
+        body
+    } else {
+        format!("{title}:\n{body}")
+    }
 }
 
 fn indent(text: &str, by: &str) -> String {
-    text.lines().map(|line| format!("{}{line}\n", if line.is_empty() { "" } else { by })).collect()
+    text.lines()
+        .map(|line| format!("{}{line}\n", if line.is_empty() { "" } else { by }))
+        .collect()
 }
 
 fn joined(list: &Value, if_empty: &str) -> String {
     let texts: Vec<_> = items(list).iter().filter_map(Value::as_str).collect();
-    if texts.is_empty() { if_empty.to_owned() } else { texts.join(", ") }
+    if texts.is_empty() {
+        if_empty.to_owned()
+    } else {
+        texts.join(", ")
+    }
 }

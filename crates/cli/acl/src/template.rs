@@ -49,7 +49,11 @@ pub const READ: Command = Command {
     help: "
 Shows a templated policy with its rules.
 ",
-    flags: &[NAME, FORMAT_FLAG, Flag::bool("meta", "Also show the schema of its variables.")],
+    flags: &[
+        NAME,
+        FORMAT_FLAG,
+        Flag::bool("meta", "Also show the schema of its variables."),
+    ],
     run: Run::Flags(read),
     ..Command::FOR_SERVERS
 };
@@ -60,8 +64,12 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         &[],
         "Failed to retrieve the templated policies",
     )?;
-    let names: String =
-        all.as_object().into_iter().flatten().map(|(name, _)| format!("{name}\n")).collect();
+    let names: String = all
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, _)| format!("{name}\n"))
+        .collect();
     show::print(console, flags, &all, &names)
 }
 
@@ -85,11 +93,23 @@ fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn preview(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
     let [template] = &*super::grants::templates(&mut requests, "name", "file")? else {
-        return Err(Failure::text("Must specify one templated policy, by -name or -file"));
+        return Err(Failure::text(
+            "Must specify one templated policy, by -name or -file",
+        ));
     };
-    let path = format!("templated-policy/preview/{}", text(template, "TemplateName"));
-    let variables = template["TemplateVariables"].as_object().cloned().unwrap_or_default();
-    let policy =
-        requests.send("POST", &path, &variables.into(), "Failed to generate the preview")?;
+    let path = format!(
+        "templated-policy/preview/{}",
+        text(template, "TemplateName")
+    );
+    let variables = template["TemplateVariables"]
+        .as_object()
+        .cloned()
+        .unwrap_or_default();
+    let policy = requests.send(
+        "POST",
+        &path,
+        &variables.into(),
+        "Failed to generate the preview",
+    )?;
     show::one(console, flags, Noun::Policy, &policy)
 }

@@ -9,8 +9,10 @@ use super::requests::{Noun, Requests};
 use super::show::{self, META};
 use super::{DESCRIPTION, NAME};
 
-const ACCESSOR: Flag =
-    Flag::text("accessor-id", "The accessor of the token, a prefix of it, or \"anonymous\".");
+const ACCESSOR: Flag = Flag::text(
+    "accessor-id",
+    "The accessor of the token, a prefix of it, or \"anonymous\".",
+);
 const OLD_ID: Flag = Flag::text("id", "The old name of -accessor-id.");
 const ROLE_ID: Flag = Flag::list("role-id", "A role, by its id.");
 const ROLE_NAME: Flag = Flag::list("role-name", "A role, by its name.");
@@ -36,7 +38,10 @@ Creates a token, and prints it.
     flags: with_grants![
         Flag::text("accessor", "Its accessor, a UUID. Random by default."),
         Flag::text("secret", "Its secret, a UUID. Random by default."),
-        Flag::text("expires-ttl", "How long it lasts, such as 8h. Forever by default."),
+        Flag::text(
+            "expires-ttl",
+            "How long it lasts, such as 8h. Forever by default."
+        ),
         Flag::bool("local", "It is valid only in this datacenter."),
         NAME,
         ROLE_ID,
@@ -71,7 +76,10 @@ pub const READ: Command = Command {
         ACCESSOR,
         OLD_ID,
         Flag::bool("self", "Show the token of this request."),
-        Flag::bool("expanded", "Also show the rules of its policies, roles and identities."),
+        Flag::bool(
+            "expanded",
+            "Also show the rules of its policies, roles and identities.",
+        ),
         FORMAT_FLAG,
         META,
     ],
@@ -96,12 +104,21 @@ similar flags replace the whole list.
         Flag::list("append-policy-name", "Like -policy-name, but appends."),
         Flag::list("append-role-id", "Like -role-id, but appends."),
         Flag::list("append-role-name", "Like -role-name, but appends."),
-        Flag::list("append-service-identity", "Like -service-identity, but appends."),
+        Flag::list(
+            "append-service-identity",
+            "Like -service-identity, but appends."
+        ),
         Flag::list("append-node-identity", "Like -node-identity, but appends."),
         Flag::bool("merge-policies", "Keep its existing policies."),
         Flag::bool("merge-roles", "Keep its existing roles."),
-        Flag::bool("merge-service-identities", "Keep its existing service identities."),
-        Flag::bool("merge-node-identities", "Keep its existing node identities."),
+        Flag::bool(
+            "merge-service-identities",
+            "Keep its existing service identities."
+        ),
+        Flag::bool(
+            "merge-node-identities",
+            "Keep its existing node identities."
+        ),
         grants::APPEND_TEMPLATE,
         grants::APPEND_TEMPLATE_FILE,
         grants::REPLACE_TEMPLATE,
@@ -131,8 +148,10 @@ const FIELDS: &[(&str, &str)] = &[
 ];
 
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (mut requests, mut token) =
-        (Requests::new(console, flags)?, json!({ "Local": flags.bool("local") }));
+    let (mut requests, mut token) = (
+        Requests::new(console, flags)?,
+        json!({ "Local": flags.bool("local") }),
+    );
     if !grants::fill(&mut requests, &mut token, false)? {
         return Err(Failure::text(
             "Cannot create a token without specifying -policy-name, -policy-id, -role-name, \
@@ -149,7 +168,9 @@ fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Noun::Token.read(console, flags);
     }
     if flags.bool("expanded") {
-        return Err(Failure::text("Cannot use both -expanded and -self: use -accessor-id"));
+        return Err(Failure::text(
+            "Cannot use both -expanded and -self: use -accessor-id",
+        ));
     }
     let token = Requests::new(console, flags)?.get("token/self", &[], "Error reading token")?;
     show::one(console, flags, Noun::Token, &token)
@@ -177,6 +198,9 @@ fn clone(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn for_one<'a>(console: &'a mut Console, flags: &'a Parsed) -> Result<Requests<'a>, Failure> {
     let missing = "Cannot update a token without specifying the -accessor-id parameter";
-    flags.given("accessor-id").or(flags.given("id")).ok_or(Failure::text(missing))?;
+    flags
+        .given("accessor-id")
+        .or(flags.given("id"))
+        .ok_or(Failure::text(missing))?;
     Requests::new(console, flags)
 }

@@ -26,5 +26,9 @@ that have no effect yet.
 /// Source: transcripts/config/validate.txt.
 fn run(_console: &mut Console, words: &[String]) -> Result<(), Failure> {
     parse_agent_args(words).map_err(|error| Failure::with_usage(error.to_string()))?;
-    if tribune_agent::run(words) == ExitCode::SUCCESS { Ok(()) } else { Err(Failure::code(1)) }
+    if tribune_agent::run(words) == ExitCode::SUCCESS {
+        Ok(())
+    } else {
+        Err(Failure::code(1))
+    }
 }

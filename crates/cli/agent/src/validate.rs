@@ -14,7 +14,10 @@ says what is wrong with them. Exits 0 if nothing is.
     $ {program} validate /etc/tribune.d
 ",
     flags: &[
-        Flag::text("config-format", "The format of files without .hcl or .json in their names."),
+        Flag::text(
+            "config-format",
+            "The format of files without .hcl or .json in their names.",
+        ),
         Flag::bool("quiet", "Print nothing if the files are valid."),
     ],
     run: Run::Flags(run),
@@ -26,10 +29,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let format = flags.text_or("config-format", "");
     if !matches!(format, "" | "hcl" | "json") {
         // The missing quote is the recorded text.
-        return Err(Failure::text("-config-format must be either 'hcl' or 'json"));
+        return Err(Failure::text(
+            "-config-format must be either 'hcl' or 'json",
+        ));
     }
     if flags.words.is_empty() {
-        return Err(Failure::text("Must specify at least one config file or directory"));
+        return Err(Failure::text(
+            "Must specify at least one config file or directory",
+        ));
     }
     let args = AgentArgs {
         config_paths: flags.words.clone(),

@@ -68,20 +68,35 @@ impl Failure {
 
     /// A message whose line breaks stay. The caller must escape any text that it quotes.
     pub fn multiline(text: impl Into<String>) -> Self {
-        Failure { code: 1, text: Some(text.into()), shows_usage: false }
+        Failure {
+            code: 1,
+            text: Some(text.into()),
+            shows_usage: false,
+        }
     }
 
     pub fn usage() -> Self {
-        Failure { code: 1, text: None, shows_usage: true }
+        Failure {
+            code: 1,
+            text: None,
+            shows_usage: true,
+        }
     }
 
     pub fn with_usage(text: impl Into<String>) -> Self {
-        Failure { shows_usage: true, ..Failure::text(text) }
+        Failure {
+            shows_usage: true,
+            ..Failure::text(text)
+        }
     }
 
     /// For a command that has printed its errors already.
     pub fn code(code: u8) -> Self {
-        Failure { code, text: None, shows_usage: false }
+        Failure {
+            code,
+            text: None,
+            shows_usage: false,
+        }
     }
 }
 
@@ -106,14 +121,23 @@ impl Command {
     };
 
     /// The usual fields of a command that calls the servers.
-    pub const FOR_SERVERS: Command =
-        Command { arguments: "[options]", api: Api::Servers, ..Command::PARENT };
+    pub const FOR_SERVERS: Command = Command {
+        arguments: "[options]",
+        api: Api::Servers,
+        ..Command::PARENT
+    };
 
     /// The usual fields of a command that calls the agent itself.
-    pub const FOR_AGENT: Command = Command { api: Api::Agent, ..Command::FOR_SERVERS };
+    pub const FOR_AGENT: Command = Command {
+        api: Api::Agent,
+        ..Command::FOR_SERVERS
+    };
 
     /// The usual fields of a command without the flags of the API.
-    pub const LOCAL: Command = Command { api: Api::None, ..Command::FOR_SERVERS };
+    pub const LOCAL: Command = Command {
+        api: Api::None,
+        ..Command::FOR_SERVERS
+    };
 
     /// The paragraphs of help, or the synopsis if there are none.
     pub fn description(&self, program: &str) -> String {
@@ -154,5 +178,8 @@ fn agent_flags() -> Vec<Flag> {
         true => Flag::bool(flag.name, flag.doc),
         false => Flag::text(flag.name, flag.doc),
     };
-    tribune_config::flags::flags().into_iter().map(of_row).collect()
+    tribune_config::flags::flags()
+        .into_iter()
+        .map(of_row)
+        .collect()
 }

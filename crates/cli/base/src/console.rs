@@ -27,8 +27,9 @@ const INPUT_BYTES_MAX: u64 = 1 << 30;
 const ANSWER_BYTES_MAX: u64 = 1 << 10;
 
 /// The characters at which some program ends a line. Python's `splitlines` knows all of them.
-const LINE_BREAKS: [char; 10] =
-    ['\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}'];
+const LINE_BREAKS: [char; 10] = [
+    '\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}',
+];
 
 /// The value of an environment variable.
 type Variables = dyn Fn(&str) -> Option<OsString>;
@@ -84,14 +85,18 @@ impl Console {
         if !word.contains(char::REPLACEMENT_CHARACTER) {
             return word.as_bytes();
         }
-        let argument = self.arguments.iter().find(|argument| argument.to_string_lossy() == word);
+        let argument = self
+            .arguments
+            .iter()
+            .find(|argument| argument.to_string_lossy() == word);
         argument.map_or(word.as_bytes(), |argument| argument.as_bytes())
     }
 
     /// An environment variable. Bytes that are not UTF-8 are replaced, so that such a value is not
     /// mistaken for an unset variable.
     pub fn variable(&self, name: &str) -> Option<String> {
-        self.variable_os(name).map(|value| value.to_string_lossy().into_owned())
+        self.variable_os(name)
+            .map(|value| value.to_string_lossy().into_owned())
     }
 
     pub fn variable_os(&self, name: &str) -> Option<OsString> {
@@ -100,7 +105,8 @@ impl Console {
 
     /// True also for a variable that is not set.
     pub fn is_variable_utf8(&self, name: &str) -> bool {
-        self.variable_os(name).is_none_or(|value| value.to_str().is_some())
+        self.variable_os(name)
+            .is_none_or(|value| value.to_str().is_some())
     }
 
     /// A line of output, and never more than one.
@@ -170,7 +176,10 @@ impl Console {
     /// Lines for a person who waits, in place of those before. Long ones are cut by the terminal.
     pub fn live(&mut self, text: &str) {
         if self.out_is_terminal {
-            let (text, up) = (visible::text(text), "\x1b[A".repeat(text.matches('\n').count()));
+            let (text, up) = (
+                visible::text(text),
+                "\x1b[A".repeat(text.matches('\n').count()),
+            );
             self.write(format!("\r\x1b[J\x1b[?7l{text}\x1b[?7h{up}\r").as_bytes());
         }
     }
@@ -228,7 +237,10 @@ impl Console {
 
     /// The same console for a program with another name.
     pub fn called(self, program: &str) -> Self {
-        Console { program: program.to_owned(), ..self }
+        Console {
+            program: program.to_owned(),
+            ..self
+        }
     }
 }
 
@@ -246,7 +258,9 @@ fn wait_for<T, E: Display>(
 /// For a command that prints between its requests.
 pub fn runtime() -> Result<Runtime, Failure> {
     let built = Builder::new_current_thread().enable_all().build();
-    built.map(Runtime).map_err(|error| Failure::text(format!("cannot start: {error}")))
+    built
+        .map(Runtime)
+        .map_err(|error| Failure::text(format!("cannot start: {error}")))
 }
 
 /// Hides the types of futures from tokio, which would compile its scheduler for each command.
@@ -258,7 +272,10 @@ impl Runtime {
         self.result_of(work)
     }
 
-    #[expect(clippy::expect_used, reason = "tokio returns only when the future is complete")]
+    #[expect(
+        clippy::expect_used,
+        reason = "tokio returns only when the future is complete"
+    )]
     fn result_of<T>(&self, mut work: Pin<&mut dyn Future<Output = T>>) -> T {
         let mut result = None;
         self.poll_until_ready(&mut |context| {

@@ -37,31 +37,59 @@ pub enum Kind {
 
 impl Flag {
     pub const fn bool(name: &'static str, help: &'static str) -> Self {
-        Flag { name, kind: Kind::Bool, help }
+        Flag {
+            name,
+            kind: Kind::Bool,
+            help,
+        }
     }
 
     pub const fn text(name: &'static str, help: &'static str) -> Self {
-        Flag { name, kind: Kind::Text, help }
+        Flag {
+            name,
+            kind: Kind::Text,
+            help,
+        }
     }
 
     pub const fn uint(name: &'static str, help: &'static str) -> Self {
-        Flag { name, kind: Kind::Uint, help }
+        Flag {
+            name,
+            kind: Kind::Uint,
+            help,
+        }
     }
 
     pub const fn count(name: &'static str, help: &'static str) -> Self {
-        Flag { name, kind: Kind::Count, help }
+        Flag {
+            name,
+            kind: Kind::Count,
+            help,
+        }
     }
 
     pub const fn port(name: &'static str, help: &'static str) -> Self {
-        Flag { name, kind: Kind::Port, help }
+        Flag {
+            name,
+            kind: Kind::Port,
+            help,
+        }
     }
 
     pub const fn list(name: &'static str, help: &'static str) -> Self {
-        Flag { name, kind: Kind::List, help }
+        Flag {
+            name,
+            kind: Kind::List,
+            help,
+        }
     }
 
     pub const fn map(name: &'static str, help: &'static str) -> Self {
-        Flag { name, kind: Kind::Map, help }
+        Flag {
+            name,
+            kind: Kind::Map,
+            help,
+        }
     }
 }
 
@@ -102,7 +130,9 @@ impl Parsed {
     pub fn no_words(&self) -> Result<(), Failure> {
         match self.words.len() {
             0 => Ok(()),
-            count => Err(Failure::text(format!("Too many arguments (expected 0, got {count})"))),
+            count => Err(Failure::text(format!(
+                "Too many arguments (expected 0, got {count})"
+            ))),
         }
     }
 
@@ -116,13 +146,17 @@ impl Parsed {
 
     /// A time such as `30s`, which is not negative.
     pub fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {
-        let Some(text) = self.text(name) else { return Ok(None) };
+        let Some(text) = self.text(name) else {
+            return Ok(None);
+        };
         let why = match text.parse::<GoDuration>() {
             Ok(time) if time.0 >= 0 => return Ok(Some(time.to_std())),
             Ok(_) => "it is negative".to_owned(),
             Err(error) => error.to_string(),
         };
-        Err(Failure::with_usage(format!("invalid value {text:?} for flag -{name}: {why}")))
+        Err(Failure::with_usage(format!(
+            "invalid value {text:?} for flag -{name}: {why}"
+        )))
     }
 
     pub fn list(&self, name: &str) -> &[String] {
@@ -155,7 +189,9 @@ impl Parsed {
 
     /// Pairs in the order of the command line.
     pub fn map(&self, name: &str) -> impl Iterator<Item = (&str, &str)> {
-        self.list(name).iter().filter_map(|pair| pair.split_once('='))
+        self.list(name)
+            .iter()
+            .filter_map(|pair| pair.split_once('='))
     }
 }
 
@@ -167,7 +203,11 @@ pub fn parse(flags: &[&'static Flag], words: &[String]) -> Result<Parsed, FlagEr
     let rest = scan(words, is_bool, |name, value| {
         let flag = find(name).ok_or_else(|| FlagError::Unknown(name.to_owned()))?;
         check(flag, value)?;
-        parsed.values.entry(flag.name).or_default().push(value.to_owned());
+        parsed
+            .values
+            .entry(flag.name)
+            .or_default()
+            .push(value.to_owned());
         Ok(())
     })?;
     parsed.words = rest.to_vec();
@@ -176,13 +216,23 @@ pub fn parse(flags: &[&'static Flag], words: &[String]) -> Result<Parsed, FlagEr
 
 fn check(flag: &Flag, value: &str) -> Result<(), FlagError> {
     let (name, given) = (flag.name.to_owned(), value.to_owned());
-    let refuse =
-        |why: String| Err(FlagError::Value { flag: name.clone(), value: given.clone(), why });
+    let refuse = |why: String| {
+        Err(FlagError::Value {
+            flag: name.clone(),
+            value: given.clone(),
+            why,
+        })
+    };
     match flag.kind {
         Kind::Text | Kind::List => Ok(()),
         Kind::Bool if parse_bool(value).is_some() => Ok(()),
-        Kind::Bool => Err(FlagError::Bool { flag: name, value: given }),
-        Kind::Uint => go_uint(value).map(|_| ()).or_else(|why| refuse(why.to_string())),
+        Kind::Bool => Err(FlagError::Bool {
+            flag: name,
+            value: given,
+        }),
+        Kind::Uint => go_uint(value)
+            .map(|_| ())
+            .or_else(|why| refuse(why.to_string())),
         // Source: transcripts/cli/operator.txt.
         Kind::Count if value.starts_with('+') || value.parse::<u64>().is_err() => {
             refuse(messages::not_a_u64(value))

@@ -31,9 +31,15 @@ pub fn program_by_task(program: &str, groups: &[Group], commands: &[Command]) ->
 
 /// The help of the program in Consul's form: one list, in the order of `commands`.
 pub fn program_as_list(program: &str, commands: &[Command]) -> String {
-    let top = commands.iter().filter(|command| !command.name.contains(' '));
+    let top = commands
+        .iter()
+        .filter(|command| !command.name.contains(' '));
     let rows: Vec<_> = top.map(|command| row(command.name, command)).collect();
-    format!("{}\nAvailable commands are:\n{}", usage(program), table(&rows))
+    format!(
+        "{}\nAvailable commands are:\n{}",
+        usage(program),
+        table(&rows)
+    )
 }
 
 /// Source: transcripts/cli/general.txt.
@@ -43,7 +49,10 @@ fn usage(program: &str) -> String {
 
 /// The help of one command. A parent lists the entries of `commands` that are below it.
 pub fn command(program: &str, command: &Command, commands: &[Command]) -> String {
-    let mut text = format!("Usage: {program} {} {}\n\n", command.name, command.arguments);
+    let mut text = format!(
+        "Usage: {program} {} {}\n\n",
+        command.name, command.arguments
+    );
     for line in command.description(program).lines() {
         text.push_str(format!("  {line}").trim_end());
         text.push('\n');
@@ -54,13 +63,17 @@ pub fn command(program: &str, command: &Command, commands: &[Command]) -> String
             let name = child.name.strip_prefix(&below)?;
             Some(row(name, child))
         });
-        text.push_str(&format!("\nSubcommands:\n{}", table(&children.collect::<Vec<_>>())));
+        text.push_str(&format!(
+            "\nSubcommands:\n{}",
+            table(&children.collect::<Vec<_>>())
+        ));
     }
     let listed = command.own_flags();
     let command_flags: Vec<_> = listed.iter().collect();
-    for (title, flags) in
-        [("Command Options", command_flags), ("HTTP API Options", command.api_flags())]
-    {
+    for (title, flags) in [
+        ("Command Options", command_flags),
+        ("HTTP API Options", command.api_flags()),
+    ] {
         if !flags.is_empty() {
             text.push_str(&format!("\n{title}\n\n"));
             text.extend(flags.into_iter().map(flag));

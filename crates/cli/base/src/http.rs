@@ -17,20 +17,53 @@ pub(crate) const AGENT_FLAGS: &[Flag] = &[
         "Address of the agent: host:port, https://host:port or unix:///path. Also \
          CONSUL_HTTP_ADDR; 127.0.0.1:8500 by default.",
     ),
-    Flag::text("token", "Token to send with the request. Also CONSUL_HTTP_TOKEN."),
-    Flag::text("token-file", "File that holds the token. Also CONSUL_HTTP_TOKEN_FILE."),
-    Flag::text("ca-file", "Certificate authority of the agent, for TLS. Also CONSUL_CACERT."),
-    Flag::text("ca-path", "Directory of certificate authorities, for TLS. Also CONSUL_CAPATH."),
-    Flag::text("client-cert", "Certificate to present to the agent. Also CONSUL_CLIENT_CERT."),
-    Flag::text("client-key", "Key of that certificate. Also CONSUL_CLIENT_KEY."),
-    Flag::text("tls-server-name", "Name to expect in TLS. Also CONSUL_TLS_SERVER_NAME."),
-    Flag::text("namespace", "Namespace to work in (Consul Enterprise). Also CONSUL_NAMESPACE."),
-    Flag::text("partition", "Partition to work in (Consul Enterprise). Also CONSUL_PARTITION."),
+    Flag::text(
+        "token",
+        "Token to send with the request. Also CONSUL_HTTP_TOKEN.",
+    ),
+    Flag::text(
+        "token-file",
+        "File that holds the token. Also CONSUL_HTTP_TOKEN_FILE.",
+    ),
+    Flag::text(
+        "ca-file",
+        "Certificate authority of the agent, for TLS. Also CONSUL_CACERT.",
+    ),
+    Flag::text(
+        "ca-path",
+        "Directory of certificate authorities, for TLS. Also CONSUL_CAPATH.",
+    ),
+    Flag::text(
+        "client-cert",
+        "Certificate to present to the agent. Also CONSUL_CLIENT_CERT.",
+    ),
+    Flag::text(
+        "client-key",
+        "Key of that certificate. Also CONSUL_CLIENT_KEY.",
+    ),
+    Flag::text(
+        "tls-server-name",
+        "Name to expect in TLS. Also CONSUL_TLS_SERVER_NAME.",
+    ),
+    Flag::text(
+        "namespace",
+        "Namespace to work in (Consul Enterprise). Also CONSUL_NAMESPACE.",
+    ),
+    Flag::text(
+        "partition",
+        "Partition to work in (Consul Enterprise). Also CONSUL_PARTITION.",
+    ),
 ];
 
 pub(crate) const SERVER_FLAGS: &[Flag] = &[
-    Flag::text("datacenter", "Datacenter to query; the agent's own by default."),
-    Flag::bool("stale", "Let any server answer, even one that lags behind the leader."),
+    Flag::text(
+        "datacenter",
+        "Datacenter to query; the agent's own by default.",
+    ),
+    Flag::bool(
+        "stale",
+        "Let any server answer, even one that lags behind the leader.",
+    ),
 ];
 
 /// The flags that replace a variable.
@@ -55,7 +88,9 @@ pub fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Failure> 
     let is_unclear = |text: &str| !text.is_empty() && parse_bool(text).is_none();
     for name in SWITCHES {
         if let Some(text) = console.variable(name).filter(|text| is_unclear(text)) {
-            console.error(&format!("{name} has no effect: {text:?} is neither true nor false"));
+            console.error(&format!(
+                "{name} has no effect: {text:?} is neither true nor false"
+            ));
         }
     }
     let given = |name: &str| flags.given(name).map(str::to_string);
@@ -64,7 +99,9 @@ pub fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Failure> 
         let is_overridden_by_flag =
             given(flag).is_some() || (has_token && variable.starts_with("CONSUL_HTTP_TOKEN"));
         if !is_overridden_by_flag && !console.is_variable_utf8(variable) {
-            return Err(Failure::text(format!("the variable {variable} is not valid UTF-8")));
+            return Err(Failure::text(format!(
+                "the variable {variable} is not valid UTF-8"
+            )));
         }
     }
     let lookup = |variable: &str| {
@@ -77,14 +114,34 @@ pub fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Failure> 
         let is_empty_file = |path: &str| variable == "CONSUL_HTTP_TOKEN_FILE" && is_blank(path);
         let has_no_effect =
             |text: &str| is_ignored || is_empty_file(text) || is_switch && is_unclear(text);
-        value.or_else(|| console.variable(variable).filter(|text| !has_no_effect(text)))
+        value.or_else(|| {
+            console
+                .variable(variable)
+                .filter(|text| !has_no_effect(text))
+        })
     };
-    let (config, token_file) = (Config::from_lookup(lookup), lookup("CONSUL_HTTP_TOKEN_FILE"));
+    let (config, token_file) = (
+        Config::from_lookup(lookup),
+        lookup("CONSUL_HTTP_TOKEN_FILE"),
+    );
     let (datacenter, stale) = (given("datacenter"), flags.bool("stale"));
     let proxies = Proxies::from_lookup(|name| console.variable(name));
     config
-        .and_then(|config| Client::with_proxies(Config { datacenter, stale, ..config }, &proxies))
-        .map(|client| token_file.iter().fold(client, |client, path| client.with_token_file(path)))
+        .and_then(|config| {
+            Client::with_proxies(
+                Config {
+                    datacenter,
+                    stale,
+                    ..config
+                },
+                &proxies,
+            )
+        })
+        .map(|client| {
+            token_file
+                .iter()
+                .fold(client, |client, path| client.with_token_file(path))
+        })
         .map_err(|error| Failure::text(format!("Error connecting to Consul agent: {error}")))
 }
 

@@ -17,7 +17,11 @@ pub enum InputError {
     #[error("Failed to read stdin: {}", io_text(.0))]
     Stdin(io::Error),
     #[error("Failed to read file: {verb} {}: {}", path.display(), io_text(error))]
-    File { verb: &'static str, path: PathBuf, error: io::Error },
+    File {
+        verb: &'static str,
+        path: PathBuf,
+        error: io::Error,
+    },
 }
 
 /// The bytes that `word` stands for.
@@ -26,10 +30,18 @@ pub fn load(console: &mut Console, word: &str) -> Result<Vec<u8>, InputError> {
         let read = console.read_input();
         return read.map_err(InputError::Stdin);
     }
-    let Some(path) = console.bytes_of(word).strip_prefix(b"@").map(OsStr::from_bytes) else {
+    let Some(path) = console
+        .bytes_of(word)
+        .strip_prefix(b"@")
+        .map(OsStr::from_bytes)
+    else {
         return Ok(console.bytes_of(word).to_vec());
     };
-    let failed = |verb, error| InputError::File { verb, path: path.into(), error };
+    let failed = |verb, error| InputError::File {
+        verb,
+        path: path.into(),
+        error,
+    };
     let mut file = File::open(path).map_err(|error| failed("open", error))?;
     read_limited(&mut file).map_err(|error| failed("read", error))
 }
@@ -52,7 +64,9 @@ pub fn one_word(words: &[String]) -> Result<Option<&str>, Failure> {
         [word] => Ok(Some(word)),
         _ => {
             let count = words.len();
-            Err(Failure::text(format!("Too many arguments (expected 1, got {count})")))
+            Err(Failure::text(format!(
+                "Too many arguments (expected 1, got {count})"
+            )))
         }
     }
 }

@@ -11,8 +11,15 @@ use super::Failure;
 pub fn install_log(level: &str, is_json: bool) -> Result<(Log, TelemetryConfig), Failure> {
     let failed = |error: String| Failure::text(error);
     let args = parse_agent_args(
-        &["-dev", "-log-level", level, &format!("-log-json={is_json}"), "-hcl", TELEMETRY]
-            .map(str::to_owned),
+        &[
+            "-dev",
+            "-log-level",
+            level,
+            &format!("-log-json={is_json}"),
+            "-hcl",
+            TELEMETRY,
+        ]
+        .map(str::to_owned),
     );
     let args = args.map_err(|error| failed(error.to_string()))?;
     let loaded = load(&args, &Machine).map_err(|error| failed(error.to_string()))?;

@@ -31,7 +31,9 @@ pub fn escape_message(text: &str) -> String {
 /// Source: transcripts/cli/event.txt and transcripts/connect/ca.txt.
 pub fn error_lines(error: &str) -> String {
     let error = error.trim_end_matches('\n');
-    as_counted_list(error).or_else(|| as_field_list(error)).unwrap_or_else(|| escape_message(error))
+    as_counted_list(error)
+        .or_else(|| as_field_list(error))
+        .unwrap_or_else(|| escape_message(error))
 }
 
 /// Escapes a list that begins with a count, such as `2 errors occurred:`.
@@ -65,13 +67,18 @@ fn as_field_list(error: &str) -> Option<String> {
         return None;
     }
     let items: Vec<_> = list.split(FIELD_START).map(visible::line).collect();
-    Some(format!("{head}{FIELD_LIST_HEADING}{}", items.join(FIELD_START)))
+    Some(format!(
+        "{head}{FIELD_LIST_HEADING}{}",
+        items.join(FIELD_START)
+    ))
 }
 
 /// The number in a head such as `2 errors`. Returns `None` if the head contains any other text.
 fn announced_count(head: &str) -> Option<usize> {
     let rest = without_introduction(head)?;
-    let count = rest.strip_suffix(" errors").or_else(|| rest.strip_suffix(" error"))?;
+    let count = rest
+        .strip_suffix(" errors")
+        .or_else(|| rest.strip_suffix(" error"))?;
     count.parse().ok()
 }
 
@@ -79,8 +86,9 @@ fn announced_count(head: &str) -> Option<usize> {
 fn without_introduction(head: &str) -> Option<&str> {
     let mut rest = head;
     if let Some(status) = head.strip_prefix(STATUS_START) {
-        rest =
-            status.trim_start_matches(|symbol: char| symbol.is_ascii_digit()).strip_prefix(" (")?;
+        rest = status
+            .trim_start_matches(|symbol: char| symbol.is_ascii_digit())
+            .strip_prefix(" (")?;
     }
     for introduction in LIST_INTRODUCTIONS {
         rest = rest.strip_prefix(introduction).unwrap_or(rest);

@@ -17,8 +17,10 @@ use super::flags::{Flag, Parsed};
 
 const COLUMN_GAP: usize = 2;
 
-pub const FORMAT_FLAG: Flag =
-    Flag::text("format", "How to show the result: pretty (the default) or json.");
+pub const FORMAT_FLAG: Flag = Flag::text(
+    "format",
+    "How to show the result: pretty (the default) or json.",
+);
 
 /// Whether [`FORMAT_FLAG`] asks for JSON.
 pub fn wants_json(flags: &Parsed) -> Result<bool, Failure> {
@@ -36,7 +38,11 @@ pub fn show<T: Serialize + ?Sized>(
     value: &T,
     text: impl FnOnce(&T) -> String,
 ) {
-    if as_json { json(console, value) } else { console.print(&text(value)) }
+    if as_json {
+        json(console, value)
+    } else {
+        console.print(&text(value))
+    }
 }
 
 pub fn json<T: Serialize + ?Sized>(console: &mut Console, value: &T) {
@@ -50,13 +56,24 @@ pub fn indented<T: Serialize + ?Sized>(value: &T, indent: &str) -> Result<String
     let formatter = PrettyFormatter::with_indent(indent.as_bytes());
     let written = value.serialize(&mut Serializer::with_formatter(&mut bytes, formatter));
     written.map_err(|error| Failure::text(error.to_string()))?;
-    Ok(format!("{}\n", visible::json(&String::from_utf8_lossy(&bytes))))
+    Ok(format!(
+        "{}\n",
+        visible::json(&String::from_utf8_lossy(&bytes))
+    ))
 }
 
 /// A new file that only its owner can read. It is deleted unless it is kept.
 pub fn private_file(path: &Path) -> io::Result<NamedTempFile> {
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
-    Ok(NamedTempFile::from_parts(file, TempPath::try_from_path(path)?))
+    let file = File::options()
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    Ok(NamedTempFile::from_parts(
+        file,
+        TempPath::try_from_path(path)?,
+    ))
 }
 
 /// Columns as wide as their widest cell. A line end in a cell is escaped.
@@ -67,18 +84,29 @@ pub fn table(rows: &[Vec<String>]) -> String {
 /// The same with so many blanks between the columns. Only the last column has none after it, as in
 /// the tables of Consul: a script may count on them.
 pub fn columns(rows: &[Vec<String>], gap: usize) -> String {
-    let cells = rows.iter().map(|row| row.iter().map(|cell| visible::line(cell)).collect());
+    let cells = rows
+        .iter()
+        .map(|row| row.iter().map(|cell| visible::line(cell)).collect());
     let rows: Vec<Vec<_>> = cells.collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
-        rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max()
+        rows.iter()
+            .filter_map(|row| row.get(column))
+            .map(|cell| cell.chars().count())
+            .max()
     };
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
+    let widths: Vec<usize> = (0..columns)
+        .map(|column| width(column).unwrap_or(0))
+        .collect();
     let mut text = String::new();
     for row in &rows {
         let mut line = String::new();
         for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
-            let width = if column + 1 == columns { 0 } else { width + gap };
+            let width = if column + 1 == columns {
+                0
+            } else {
+                width + gap
+            };
             line.push_str(&format!("{cell:<width$}"));
         }
         text.push_str(&line);
@@ -95,7 +123,10 @@ pub fn block(rows: &[(&str, String)]) -> String {
 
 /// Quotes a string as a single shell argument.
 pub fn shell_word(word: &str) -> String {
-    if word.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign)) {
+    if word
+        .chars()
+        .all(|sign| sign.is_alphanumeric() || "/._-".contains(sign))
+    {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))

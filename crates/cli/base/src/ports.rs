@@ -33,7 +33,11 @@ impl PortBlock {
             match listen_at((Ipv4Addr::LOCALHOST, first)) {
                 Ok(claim) => {
                     let remaining = first + 1..first + BLOCK_SIZE;
-                    return Ok(PortBlock { _claim: claim, first, remaining });
+                    return Ok(PortBlock {
+                        _claim: claim,
+                        first,
+                        remaining,
+                    });
                 }
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
                 Err(error) => return Err(error),
@@ -58,6 +62,10 @@ fn is_free(port: u16) -> bool {
 }
 
 fn too_few_ports(ports: Range<u16>) -> io::Error {
-    let message = format!("too few ports from {} to {} are free", ports.start, ports.end - 1);
+    let message = format!(
+        "too few ports from {} to {} are free",
+        ports.start,
+        ports.end - 1
+    );
     io::Error::new(io::ErrorKind::AddrInUse, message)
 }

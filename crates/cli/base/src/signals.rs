@@ -29,7 +29,10 @@ impl Signals {
             drop(listen(*signal)?);
         }
         let mut streams = Vec::new();
-        for signal in ENDING_SIGNALS.into_iter().chain([Signal::USR1, Signal::USR2]) {
+        for signal in ENDING_SIGNALS
+            .into_iter()
+            .chain([Signal::USR1, Signal::USR2])
+        {
             if signal != Signal::HUP || !ignores_hangup() {
                 streams.push((signal, listen(signal)?));
             }
@@ -65,7 +68,10 @@ pub struct Ends(unix::Signal, unix::Signal);
 
 impl Ends {
     pub fn listen() -> std::io::Result<Ends> {
-        Ok(Ends(unix::signal(SignalKind::terminate())?, unix::signal(SignalKind::interrupt())?))
+        Ok(Ends(
+            unix::signal(SignalKind::terminate())?,
+            unix::signal(SignalKind::interrupt())?,
+        ))
     }
 
     pub async fn next(&mut self) {

@@ -75,7 +75,10 @@ pub struct CommandLine {
 /// A flag is unknown or has a bad value, or a word is refused.
 pub fn read(command: &Command, arguments: &[String]) -> Result<CommandLine, Failure> {
     let line = read_by_rule(command, arguments);
-    line.map_err(|failure| Failure { code: command.bad_flags_code, ..failure })
+    line.map_err(|failure| Failure {
+        code: command.bad_flags_code,
+        ..failure
+    })
 }
 
 fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, Failure> {
@@ -83,9 +86,17 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
     let bad_flag = |error: FlagError| Failure::with_usage(error.to_string());
     let mut flags = parse(&known, arguments).map_err(bad_flag)?;
     // The words are the last arguments, so this is the argument right before the first word.
-    let last_flag = arguments.iter().rev().nth(flags.words.len()).map_or("", String::as_str);
+    let last_flag = arguments
+        .iter()
+        .rev()
+        .nth(flags.words.len())
+        .map_or("", String::as_str);
     // After `--`, a word that looks like a flag is meant as a word.
-    let misplaced = if last_flag == "--" { None } else { flags.misplaced(&known) };
+    let misplaced = if last_flag == "--" {
+        None
+    } else {
+        flags.misplaced(&known)
+    };
     let flag_note =
         misplaced.map(|flag| format!("{flag:?} is not read as a flag: flags come first"));
     let mut warnings = Vec::new();
@@ -126,7 +137,10 @@ fn can_ignore_words(
     if flags.words.iter().all(String::is_empty) {
         return true;
     }
-    flags.words.iter().all(|word| harmless.includes(word, flags) && !is_meant_as_flag(known, word))
+    flags
+        .words
+        .iter()
+        .all(|word| harmless.includes(word, flags) && !is_meant_as_flag(known, word))
 }
 
 /// The line on standard error for a word that has no effect.
@@ -147,7 +161,10 @@ fn require_usage(
     if let Some(count_max) = count_max
         && words.len() > count_max
     {
-        lines.push(format!("Too many arguments (expected {count_max}, got {})", words.len()));
+        lines.push(format!(
+            "Too many arguments (expected {count_max}, got {})",
+            words.len()
+        ));
     }
     if let (Some(0), Some(word)) = (count_max, words.first()) {
         lines.push(format!(
@@ -155,7 +172,11 @@ fn require_usage(
         ));
     }
     lines.extend(flag_note);
-    if lines.is_empty() { Ok(()) } else { Err(Failure::multiline(lines.join("\n"))) }
+    if lines.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::multiline(lines.join("\n")))
+    }
 }
 
 /// The number of words that a usage line such as `[options] KEY [DATA]` allows. None means any,
@@ -179,7 +200,9 @@ pub fn words_max(usage: &str) -> Option<usize> {
 /// The value that the first word was meant to give to the boolean flag before it.
 fn intended_bool(known: &[&Flag], last_flag: &str, words: &[String]) -> Option<bool> {
     let name = last_flag.strip_prefix('-')?.trim_start_matches('-');
-    known.iter().find(|flag| flag.name == name && flag.kind == Kind::Bool)?;
+    known
+        .iter()
+        .find(|flag| flag.name == name && flag.kind == Kind::Bool)?;
     parse_bool(words.first()?)
 }
 

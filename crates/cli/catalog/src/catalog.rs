@@ -22,9 +22,19 @@ Shows the datacenters, nodes and services of the catalog.
 
 /// Adds the options of a command's flags.
 fn read<T>(read: Read<T>, flags: &Parsed) -> Read<T> {
-    let read = if let Some(filter) = flags.given("filter") { read.filter(filter) } else { read };
-    let read = if let Some(node) = flags.given("near") { read.near(node) } else { read };
-    flags.map("node-meta").fold(read, |read, (key, value)| read.node_meta(key, value))
+    let read = if let Some(filter) = flags.given("filter") {
+        read.filter(filter)
+    } else {
+        read
+    };
+    let read = if let Some(node) = flags.given("near") {
+        read.near(node)
+    } else {
+        read
+    };
+    flags
+        .map("node-meta")
+        .fold(read, |read, (key, value)| read.node_meta(key, value))
 }
 
 /// `catalog datacenters`: their names.
@@ -61,9 +71,18 @@ instance of the service.
 ",
     flags: &[
         Flag::bool("detailed", "Show addresses and metadata too."),
-        Flag::text("filter", "Only nodes for which this filter expression is true."),
-        Flag::text("near", "Sort by round-trip time from this node; _agent is the agent."),
-        Flag::map("node-meta", "Only nodes with this metadata; may be repeated."),
+        Flag::text(
+            "filter",
+            "Only nodes for which this filter expression is true.",
+        ),
+        Flag::text(
+            "near",
+            "Sort by round-trip time from this node; _agent is the agent.",
+        ),
+        Flag::map(
+            "node-meta",
+            "Only nodes with this metadata; may be repeated.",
+        ),
         Flag::text("service", "The nodes of this service's instances."),
     ],
     run: Run::Flags(nodes),
@@ -87,9 +106,18 @@ fn nodes(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// A script must not take a partial list for the whole one.
 fn require_all_datacenters(meta: &Meta) -> Result<(), Failure> {
     let missing = &meta.unanswered_datacenters;
-    let text =
-        format!("These datacenters did not answer, or rejected the token: {}", missing.join(", "));
-    if missing.is_empty() { Ok(()) } else { Err(Failure { code: 2, ..Failure::text(text) }) }
+    let text = format!(
+        "These datacenters did not answer, or rejected the token: {}",
+        missing.join(", ")
+    );
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure {
+            code: 2,
+            ..Failure::text(text)
+        })
+    }
 }
 
 async fn find_nodes(client: &Client, flags: &Parsed) -> Result<(Vec<Node>, Meta), Error> {
@@ -98,7 +126,9 @@ async fn find_nodes(client: &Client, flags: &Parsed) -> Result<(Vec<Node>, Meta)
         let found = read(client.catalog().nodes(), flags).answer().await?;
         return Ok((found.value, found.meta));
     }
-    let found = read(client.catalog().service(service), flags).answer().await?;
+    let found = read(client.catalog().service(service), flags)
+        .answer()
+        .await?;
     let node = |instance: ServiceNode| Node {
         id: instance.id,
         node: instance.node,
@@ -120,9 +150,17 @@ fn rows(nodes: &[Node], detailed: bool) -> Vec<Vec<String>> {
     };
     let mut rows = vec![head.iter().map(ToString::to_string).collect::<Vec<_>>()];
     rows.extend(nodes.iter().map(|node| {
-        let id: String =
-            if detailed { node.id.clone() } else { node.id.chars().take(ID_CHARS).collect() };
-        let mut row = vec![node.node.clone(), id, node.address.clone(), node.datacenter.clone()];
+        let id: String = if detailed {
+            node.id.clone()
+        } else {
+            node.id.chars().take(ID_CHARS).collect()
+        };
+        let mut row = vec![
+            node.node.clone(),
+            id,
+            node.address.clone(),
+            node.datacenter.clone(),
+        ];
         if detailed {
             row.push(pairs(node.tagged_addresses.as_ref()));
             row.push(pairs(node.meta.as_ref()));
@@ -133,7 +171,10 @@ fn rows(nodes: &[Node], detailed: bool) -> Vec<Vec<String>> {
 }
 
 fn pairs(map: Option<&BTreeMap<String, String>>) -> String {
-    let pairs = map.into_iter().flatten().map(|(key, value)| format!("{key}={value}"));
+    let pairs = map
+        .into_iter()
+        .flatten()
+        .map(|(key, value)| format!("{key}={value}"));
     pairs.collect::<Vec<_>>().join(", ")
 }
 
@@ -152,9 +193,15 @@ A filter sees instances with their nodes (ServiceTags, NodeMeta, ...); with
 -node, instances alone (Tags, Meta, ...).
 ",
     flags: &[
-        Flag::text("filter", "Only services of instances for which this expression is true."),
+        Flag::text(
+            "filter",
+            "Only services of instances for which this expression is true.",
+        ),
         Flag::text("node", "Only services of this node, by name or id."),
-        Flag::map("node-meta", "Only services of nodes with this metadata; may be repeated."),
+        Flag::map(
+            "node-meta",
+            "Only services of nodes with this metadata; may be repeated.",
+        ),
         Flag::bool("tags", "Show each service's tags."),
     ],
     run: Run::Flags(services),
@@ -188,7 +235,11 @@ async fn name_of(client: &Client, id: &str) -> Result<Option<String>, Error> {
     if !is_id(id) {
         return Ok(None);
     }
-    let nodes = client.catalog().nodes().filter(format!("ID == \"{id}\"")).await?;
+    let nodes = client
+        .catalog()
+        .nodes()
+        .filter(format!("ID == \"{id}\""))
+        .await?;
     Ok(nodes.into_iter().next().map(|found| found.node))
 }
 
@@ -241,7 +292,10 @@ mod tests {
             ..Node::default()
         };
         assert_eq!(rows(std::slice::from_ref(&node), false)[1][1], "11111111");
-        assert_eq!(rows(&[node], true)[1][1..], ["11111111-2222", "127.0.0.1", "dc1", "", "a=b"]);
+        assert_eq!(
+            rows(&[node], true)[1][1..],
+            ["11111111-2222", "127.0.0.1", "dc1", "", "a=b"]
+        );
     }
 
     #[test]

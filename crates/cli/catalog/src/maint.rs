@@ -21,7 +21,10 @@ counts as critical, and clients no longer find it. Without -enable and
     flags: &[
         Flag::bool("disable", "End maintenance."),
         Flag::bool("enable", "Begin maintenance."),
-        Flag::text("reason", "The reason, which the check shows. With -enable only."),
+        Flag::text(
+            "reason",
+            "The reason, which the check shows. With -enable only.",
+        ),
         Flag::text("service", "The id of a service; the whole node if absent."),
     ],
     word_rule: WordRule::Tolerated(HarmlessWords::NoneWithFlags(&["enable", "disable"])),
@@ -35,7 +38,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let reason = flags.text_or("reason", "");
     let service = flags.text_or("service", "");
     if enable && disable {
-        return Err(Failure::text("Only one of -enable or -disable may be provided"));
+        return Err(Failure::text(
+            "Only one of -enable or -disable may be provided",
+        ));
     }
     if !enable && !reason.is_empty() {
         return Err(Failure::text("Reason may only be provided with -enable"));

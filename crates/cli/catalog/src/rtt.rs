@@ -17,7 +17,10 @@ Nothing is sent between them. The second node defaults to the agent's own.
     $ {program} rtt node1 node2
     $ {program} rtt -wan server1.dc1 server2.dc2
 ",
-    flags: &[Flag::bool("wan", "Between servers of all datacenters, as server.datacenter.")],
+    flags: &[Flag::bool(
+        "wan",
+        "Between servers of all datacenters, as server.datacenter.",
+    )],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };
@@ -27,7 +30,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (first, second) = match flags.words.as_slice() {
         [first] => (first.as_str(), None),
         [first, second] => (first.as_str(), Some(second.as_str())),
-        _ => return Err(Failure::with_usage("One or two node names must be specified")),
+        _ => {
+            return Err(Failure::with_usage(
+                "One or two node names must be specified",
+            ));
+        }
     };
     if flags.bool("wan") && flags.words.iter().any(|name| !name.contains('.')) {
         let why = "Node names must be specified as <node name>.<datacenter> with -wan";
@@ -63,15 +70,21 @@ async fn estimate(
     };
     let (from, to) = (find(first)?, find(&second)?);
     let ms = round_trip_ms(from, to).ok_or_else(|| {
-        Failure::text(format!("the coordinates of {first:?} and {second:?} are not comparable"))
+        Failure::text(format!(
+            "the coordinates of {first:?} and {second:?} are not comparable"
+        ))
     })?;
     let source = if wan { "WAN" } else { "LAN" };
-    Ok(format!("Estimated {first} <-> {second} rtt: {ms:.3} ms (using {source} coordinates)"))
+    Ok(format!(
+        "Estimated {first} <-> {second} rtt: {ms:.3} ms (using {source} coordinates)"
+    ))
 }
 
 /// None if the coordinates differ in their dimensions, or are too far apart for a number.
 fn round_trip_ms(from: &Coordinate, to: &Coordinate) -> Option<f64> {
-    round_trip_s(from, to).map(|seconds| seconds * 1000.0).filter(|ms| ms.is_finite())
+    round_trip_s(from, to)
+        .map(|seconds| seconds * 1000.0)
+        .filter(|ms| ms.is_finite())
 }
 
 async fn own_name(client: &Client, wan: bool) -> Result<String, Error> {
@@ -86,16 +99,25 @@ async fn own_name(client: &Client, wan: bool) -> Result<String, Error> {
 /// The coordinates of nodes, or of servers as `name.datacenter`.
 async fn coordinates(client: &Client, wan: bool) -> Result<Vec<(String, Coordinate)>, Error> {
     let named = |entry: CoordinateEntry, suffix: &str| {
-        entry.coord.map(|coordinate| (format!("{}{suffix}", entry.node), coordinate))
+        entry
+            .coord
+            .map(|coordinate| (format!("{}{suffix}", entry.node), coordinate))
     };
     if !wan {
         let nodes = client.coordinate().nodes().await?;
-        return Ok(nodes.into_iter().filter_map(|entry| named(entry, "")).collect());
+        return Ok(nodes
+            .into_iter()
+            .filter_map(|entry| named(entry, ""))
+            .collect());
     }
     let mut servers = Vec::new();
     for of in client.coordinate().datacenters().await? {
         let suffix = format!(".{}", of.datacenter);
-        servers.extend(of.coordinates.into_iter().filter_map(|entry| named(entry, &suffix)));
+        servers.extend(
+            of.coordinates
+                .into_iter()
+                .filter_map(|entry| named(entry, &suffix)),
+        );
     }
     Ok(servers)
 }
@@ -106,7 +128,10 @@ mod tests {
 
     #[test]
     fn an_estimate_is_never_infinite() {
-        let at = |height| Coordinate { height, ..Coordinate::default() };
+        let at = |height| Coordinate {
+            height,
+            ..Coordinate::default()
+        };
         assert_eq!(round_trip_ms(&at(0.25), &at(0.25)), Some(500.0));
         assert_eq!(round_trip_ms(&at(1e307), &at(0.0)), None);
     }

@@ -75,7 +75,10 @@ fn given(
 /// True if a word was probably meant as a file or a directory of service definitions.
 fn may_be_definition(word: &str) -> bool {
     let path = Path::new(word);
-    path.exists() || path.extension().is_some_and(|ending| ending == "hcl" || ending == "json")
+    path.exists()
+        || path
+            .extension()
+            .is_some_and(|ending| ending == "hcl" || ending == "json")
 }
 
 /// All services of the files, in their order.
@@ -83,7 +86,10 @@ fn may_be_definition(word: &str) -> bool {
 /// Service definitions of files in the form of the agent's configuration: HCL or JSON, one
 /// `service` or many. Other settings of a file have no effect.
 fn read(paths: &[String]) -> Result<Vec<Definition>, Failure> {
-    let args = AgentArgs { config_paths: paths.to_vec(), ..AgentArgs::default() };
+    let args = AgentArgs {
+        config_paths: paths.to_vec(),
+        ..AgentArgs::default()
+    };
     let found = services(&args, &Machine).map_err(|errors| {
         Failure::multiline(format!("Error: {}", errors.to_string().trim_end()))
     })?;
@@ -139,9 +145,15 @@ The agent keeps the service until you deregister it. Flags register a service
 without checks; to add checks, define them in a file.
 ",
     flags: &[
-        Flag::text("address", "Where clients reach it; the node's address if absent."),
+        Flag::text(
+            "address",
+            "Where clients reach it; the node's address if absent.",
+        ),
         Flag::text("id", "Its id on this agent; its name if absent."),
-        Flag::text("kind", "Its kind in the mesh; empty for an ordinary service."),
+        Flag::text(
+            "kind",
+            "Its kind in the mesh; empty for an ordinary service.",
+        ),
         Flag::map("meta", "Metadata; may be repeated."),
         Flag::text("name", "Its name."),
         Flag::port("port", "Where it listens."),
@@ -157,7 +169,10 @@ without checks; to add checks, define them in a file.
 
 /// Source: transcripts/cli/services.txt.
 fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let from_flags = REGISTER.flags.iter().any(|flag| flags.text(flag.name).is_some());
+    let from_flags = REGISTER
+        .flags
+        .iter()
+        .any(|flag| flags.text(flag.name).is_some());
     let from_flags = from_flags.then(|| definition(flags)).transpose()?;
     let services = given(flags, from_flags, "registration", "flags")?;
     let client = console.client(flags)?;
@@ -173,7 +188,12 @@ fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn definition(flags: &Parsed) -> Result<Definition, Failure> {
     let mut members = Map::new();
-    for (flag, key) in [("id", "ID"), ("name", "Name"), ("address", "Address"), ("kind", "Kind")] {
+    for (flag, key) in [
+        ("id", "ID"),
+        ("name", "Name"),
+        ("address", "Address"),
+        ("kind", "Kind"),
+    ] {
         if let Some(text) = flags.text(flag) {
             members.insert(key.to_owned(), text.into());
         }
@@ -184,8 +204,10 @@ fn definition(flags: &Parsed) -> Result<Definition, Failure> {
     if !flags.list("tag").is_empty() {
         members.insert("Tags".to_owned(), flags.list("tag").into());
     }
-    let meta: Map<String, Value> =
-        flags.map("meta").map(|(key, value)| (key.to_owned(), value.into())).collect();
+    let meta: Map<String, Value> = flags
+        .map("meta")
+        .map(|(key, value)| (key.to_owned(), value.into()))
+        .collect();
     if !meta.is_empty() {
         members.insert("Meta".to_owned(), meta.into());
     }
@@ -244,16 +266,32 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };
-        let hcl = write("a.hcl", "service { name = \"web\" id = \"web1\" port = 80 }");
-        let json = write("b.json", r#"{"services":[{"name":"one"},{"name":"two","port":2}]}"#);
+        let hcl = write(
+            "a.hcl",
+            "service { name = \"web\" id = \"web1\" port = 80 }",
+        );
+        let json = write(
+            "b.json",
+            r#"{"services":[{"name":"one"},{"name":"two","port":2}]}"#,
+        );
         let none = write("c.json", r#"{"datacenter":"dc1"}"#);
         let found = read(&[hcl, json, none]).unwrap();
-        let found: Vec<_> = found.iter().map(|service| (service.name(), service.id())).collect();
+        let found: Vec<_> = found
+            .iter()
+            .map(|service| (service.name(), service.id()))
+            .collect();
         assert_eq!(found, [("web", "web1"), ("one", "one"), ("two", "two")]);
         let bad = write("bad.json", r#"{"service":{"nope":1}}"#);
         let refused = read(&[bad]).err().unwrap().text.unwrap();
-        assert!(refused.contains("invalid config key service.nope"), "{refused}");
-        let missing = read(&["nosuch.hcl".to_string()]).err().unwrap().text.unwrap();
+        assert!(
+            refused.contains("invalid config key service.nope"),
+            "{refused}"
+        );
+        let missing = read(&["nosuch.hcl".to_string()])
+            .err()
+            .unwrap()
+            .text
+            .unwrap();
         let expected = "Error: config: Open failed on nosuch.hcl. \
                         open nosuch.hcl: no such file or directory";
         assert_eq!(missing, expected);
@@ -275,9 +313,18 @@ mod tests {
     #[test]
     fn a_tagged_address_has_a_port() {
         let refused = |text: &str| tagged_address(text).unwrap_err().to_string();
-        assert_eq!(refused("1.2.3.4"), "address 1.2.3.4: missing port in address");
+        assert_eq!(
+            refused("1.2.3.4"),
+            "address 1.2.3.4: missing port in address"
+        );
         assert_eq!(refused("::1"), "address ::1: too many colons in address");
-        assert_eq!(refused("a:99999"), "port \"99999\" is not a number up to 65535");
-        assert_eq!(refused("[::1]80"), "address [::1]80: missing port in address");
+        assert_eq!(
+            refused("a:99999"),
+            "port \"99999\" is not a number up to 65535"
+        );
+        assert_eq!(
+            refused("[::1]80"),
+            "address [::1]80: missing port in address"
+        );
     }
 }

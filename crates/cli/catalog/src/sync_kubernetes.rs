@@ -19,15 +19,36 @@ The instances stay when it ends, or when Kubernetes does not answer.
 ",
     flags: &[
         Flag::bool("add-namespace-suffix", "Name each service NAME-NAMESPACE."),
-        Flag::text("addresses", "pods (the default), or consul for load balancers and node ports."),
-        Flag::bool("all", "Sync every service whose annotation does not say false."),
-        Flag::text("cluster-name", "Marks the instances; a hash of the cluster's CA by default."),
-        Flag::list("k8s-namespace", "Sync only this namespace; may be repeated."),
-        Flag::text("kubeconfig", "The kubeconfig file. Also KUBECONFIG; not needed in a pod."),
+        Flag::text(
+            "addresses",
+            "pods (the default), or consul for load balancers and node ports.",
+        ),
+        Flag::bool(
+            "all",
+            "Sync every service whose annotation does not say false.",
+        ),
+        Flag::text(
+            "cluster-name",
+            "Marks the instances; a hash of the cluster's CA by default.",
+        ),
+        Flag::list(
+            "k8s-namespace",
+            "Sync only this namespace; may be repeated.",
+        ),
+        Flag::text(
+            "kubeconfig",
+            "The kubeconfig file. Also KUBECONFIG; not needed in a pod.",
+        ),
         Flag::bool("log-json", "Write the log as JSON."),
         Flag::text("log-level", "debug, info (the default), warn or error."),
-        Flag::text("node-address", "ExternalFirst (the default), ExternalOnly or InternalOnly."),
-        Flag::text("node-name", "The catalog's node for the instances; k8s-sync by default."),
+        Flag::text(
+            "node-address",
+            "ExternalFirst (the default), ExternalOnly or InternalOnly.",
+        ),
+        Flag::text(
+            "node-name",
+            "The catalog's node for the instances; k8s-sync by default.",
+        ),
         Flag::text("selector", "Like -all, for the services with these labels."),
         Flag::text("service-prefix", "A prefix for the names of the services."),
     ],
@@ -37,9 +58,14 @@ The instances stay when it ends, or when Kubernetes does not answer.
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.given("namespace").is_some() {
-        return Err(Failure::text("To choose a namespace of Kubernetes, use -k8s-namespace"));
+        return Err(Failure::text(
+            "To choose a namespace of Kubernetes, use -k8s-namespace",
+        ));
     }
-    let namespaces = flags.list("k8s-namespace").iter().flat_map(|it| it.split(','));
+    let namespaces = flags
+        .list("k8s-namespace")
+        .iter()
+        .flat_map(|it| it.split(','));
     let options = sync::Options {
         namespaces: namespaces.map(|it| it.trim().to_owned()).collect(),
         selector: flags.text_or("selector", "").to_owned(),
@@ -51,10 +77,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         addresses: addresses(flags)?,
     };
     if options.namespaces.iter().any(String::is_empty) {
-        return Err(Failure::text("-k8s-namespace is empty: leave it out for all namespaces"));
+        return Err(Failure::text(
+            "-k8s-namespace is empty: leave it out for all namespaces",
+        ));
     }
-    if !options.name_prefix.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it)) {
-        return Err(Failure::text("-service-prefix may contain only letters, digits, - and _"));
+    if !options
+        .name_prefix
+        .bytes()
+        .all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    {
+        return Err(Failure::text(
+            "-service-prefix may contain only letters, digits, - and _",
+        ));
     }
     let failed = |why: &dyn std::fmt::Display| Failure::text(format!("Error: {why}"));
     let kubernetes = Kubernetes::new(flags.given("kubeconfig")).map_err(|why| failed(&why))?;

@@ -38,14 +38,19 @@ service. Exits 1 if there is no such service.
     $ {program} why service web
     $ {program} why service -tag=v2 web
 ",
-    flags: &[FORMAT_FLAG, Flag::list("tag", "A tag that clients ask for; may be repeated.")],
+    flags: &[
+        FORMAT_FLAG,
+        Flag::list("tag", "A tag that clients ask for; may be repeated."),
+    ],
     run: Run::Flags(service),
     ..Command::FOR_SERVERS
 };
 
 fn service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [name] = flags.words.as_slice() else {
-        return Err(Failure::with_usage("A single service name must be specified"));
+        return Err(Failure::with_usage(
+            "A single service name must be specified",
+        ));
     };
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
@@ -80,15 +85,23 @@ impl<'a> IndexedBalancer<'a> {
     fn new(balancer: &'a BalancedService) -> IndexedBalancer<'a> {
         let mut instances = HashMap::new();
         for known in &balancer.instances {
-            instances.entry((known.node.as_str(), known.id.as_str())).or_insert(known);
+            instances
+                .entry((known.node.as_str(), known.id.as_str()))
+                .or_insert(known);
         }
-        IndexedBalancer { balancer, instances }
+        IndexedBalancer {
+            balancer,
+            instances,
+        }
     }
 }
 
 fn text(why: &Why) -> String {
     let balancers: Vec<_> = why.balancers.iter().map(IndexedBalancer::new).collect();
-    let blocks = why.instances.iter().map(|found| instance(found, &balancers));
+    let blocks = why
+        .instances
+        .iter()
+        .map(|found| instance(found, &balancers));
     let blocks: Vec<String> = blocks.collect();
     blocks.join("\n")
 }
@@ -100,23 +113,37 @@ fn instance(instance: &WhyInstance, balancers: &[IndexedBalancer<'_>]) -> String
     )];
     for (name, read) in [("passing:", &instance.passing), ("DNS:    ", &instance.dns)] {
         lines.push(format!("  {name} {}", outcome(read)));
-        lines.extend(read.notes.iter().map(|note| format!("           but {note}")));
+        lines.extend(
+            read.notes
+                .iter()
+                .map(|note| format!("           but {note}")),
+        );
     }
     if instance.weight == 0 && instance.dns.r#in {
         lines.push("           with weight 0, which clients that use weights avoid".to_owned());
     }
-    lines.extend(balancers.iter().map(|balancer| balanced(instance, balancer)));
+    lines.extend(
+        balancers
+            .iter()
+            .map(|balancer| balanced(instance, balancer)),
+    );
     for check in &instance.checks {
         lines.extend(self::check(check));
     }
     // Texts of checks, agents and operators must not add lines.
-    lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+    lines
+        .iter()
+        .map(|line| format!("{}\n", visible::line(line)))
+        .collect()
 }
 
 /// What a load balancer knows of an instance.
 fn balanced(instance: &WhyInstance, indexed: &IndexedBalancer<'_>) -> String {
     let balancer = indexed.balancer;
-    let found = indexed.instances.get(&(instance.node.as_str(), instance.id.as_str())).copied();
+    let found = indexed
+        .instances
+        .get(&(instance.node.as_str(), instance.id.as_str()))
+        .copied();
     let text = match found {
         None if balancer.filter.is_empty() => "out: it has other tags".to_owned(),
         None => format!("out: it does not match {}", balancer.filter),
@@ -124,11 +151,22 @@ fn balanced(instance: &WhyInstance, indexed: &IndexedBalancer<'_>) -> String {
         Some(known) => format!("out: {}", known.out),
     };
     let counts = found.filter(|known| known.requests > 0).map(|known| {
-        let BalancedInstance { requests, errors, open, p50, p99, .. } = known;
+        let BalancedInstance {
+            requests,
+            errors,
+            open,
+            p50,
+            p99,
+            ..
+        } = known;
         let (p50, p99) = (short(*p50), short(*p99));
         format!("; {requests} requests, {errors} failed, {open} open, p50 {p50}, p99 {p99}")
     });
-    format!("  load balancer at {}: {text}{}", balancer.listen, counts.unwrap_or_default())
+    format!(
+        "  load balancer at {}: {text}{}",
+        balancer.listen,
+        counts.unwrap_or_default()
+    )
 }
 
 fn outcome(eligibility: &WhyEligibility) -> String {
@@ -154,7 +192,11 @@ fn reason(reason: &Reason) -> String {
 }
 
 fn check(check: &WhyCheck) -> Vec<String> {
-    let of = if check.service_id.is_empty() { ", of the node" } else { "" };
+    let of = if check.service_id.is_empty() {
+        ", of the node"
+    } else {
+        ""
+    };
     let mut lines = vec![format!("  check {}{of}: {}", check.check_id, check.status)];
     if let Some(first) = check.output.lines().next() {
         lines.push(format!("    output: {first}"));
@@ -164,7 +206,9 @@ fn check(check: &WhyCheck) -> Vec<String> {
         lines.push("    to end it, run `tribune maint -disable`".to_owned());
     } else if check.check_id.starts_with(SERVICE_MAINTENANCE_CHECK) {
         let service = &check.service_id;
-        lines.push(format!("    to end it, run `tribune maint -disable -service={service}`"));
+        lines.push(format!(
+            "    to end it, run `tribune maint -disable -service={service}`"
+        ));
     } else if let Some(runs) = &check.runs {
         lines.push(format!("    {}", runs_text(runs, &check.kind)));
         if runs.other_port > 0 {
@@ -183,7 +227,11 @@ fn runs_text(runs: &WhyRuns, kind: &str) -> String {
     match (&runs.last, kind) {
         (Some(last), TTL) => parts.push(format!("reported {} ago", short(last.ago))),
         (Some(last), _) => {
-            parts.push(format!("ran {} ago, took {}", short(last.ago), short(last.took)));
+            parts.push(format!(
+                "ran {} ago, took {}",
+                short(last.ago),
+                short(last.took)
+            ));
         }
         (None, TTL) => parts.push("no report yet".to_owned()),
         (None, _) => parts.push("has not run yet".to_owned()),
@@ -265,21 +313,47 @@ mod tests {
             };
             super::check(&check).pop().unwrap()
         };
-        let maintenance = shown("_service_maintenance:web1", "maintenance", WhyRuns::default());
-        assert_eq!(maintenance, "    to end it, run `tribune maint -disable -service=web1`");
+        let maintenance = shown(
+            "_service_maintenance:web1",
+            "maintenance",
+            WhyRuns::default(),
+        );
+        assert_eq!(
+            maintenance,
+            "    to end it, run `tribune maint -disable -service=web1`"
+        );
         let maintenance = shown("_node_maintenance", "maintenance", WhyRuns::default());
         assert_eq!(maintenance, "    to end it, run `tribune maint -disable`");
         let expires_in = GoDuration(59_991_351_448);
-        let waiting = WhyRuns { expires_in, ..WhyRuns::default() };
-        assert_eq!(shown("t", "ttl", waiting), "    no report yet, expires in 1m0s");
-        let once = WhyRuns { failures_in_a_row: 1, transitions: 1, ..WhyRuns::default() };
-        assert_eq!(shown("c", "tcp", once), "    has not run yet, failed once, changed once");
+        let waiting = WhyRuns {
+            expires_in,
+            ..WhyRuns::default()
+        };
+        assert_eq!(
+            shown("t", "ttl", waiting),
+            "    no report yet, expires in 1m0s"
+        );
+        let once = WhyRuns {
+            failures_in_a_row: 1,
+            transitions: 1,
+            ..WhyRuns::default()
+        };
+        assert_eq!(
+            shown("c", "tcp", once),
+            "    has not run yet, failed once, changed once"
+        );
     }
 
     #[test]
     fn an_instance_is_printed_with_its_address_and_reasons() {
-        let out = |reason| WhyEligibility { reasons: vec![reason], ..WhyEligibility::default() };
-        let failing = Reason::ServiceCheck { check_id: "c".into(), status: "critical".into() };
+        let out = |reason| WhyEligibility {
+            reasons: vec![reason],
+            ..WhyEligibility::default()
+        };
+        let failing = Reason::ServiceCheck {
+            check_id: "c".into(),
+            status: "critical".into(),
+        };
         let balancer = BalancedService {
             listen: "[::]:80".into(),
             instances: vec![BalancedInstance {
@@ -308,7 +382,10 @@ mod tests {
                 service_id: "web1".into(),
                 status: "critical".into(),
                 output: "\u{1b}[2Jconnection refused\nmore".into(),
-                runs: Some(WhyRuns { failures_in_a_row: 2, ..WhyRuns::default() }),
+                runs: Some(WhyRuns {
+                    failures_in_a_row: 2,
+                    ..WhyRuns::default()
+                }),
                 ..WhyCheck::default()
             }],
             ..WhyInstance::default()

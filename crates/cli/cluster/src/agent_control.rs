@@ -26,11 +26,17 @@ A member that is still running is not removed.
 /// Source: Consul 2.1 documentation, "Commands".
 fn force_leave(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [node] = flags.words.as_slice() else {
-        return Err(Failure::with_usage("A single node name must be specified to force leave."));
+        return Err(Failure::with_usage(
+            "A single node name must be specified to force leave.",
+        ));
     };
     let client = console.client(flags)?;
     let leave = client.agent().force_leave(node, flags.bool("prune"));
-    let leave = if flags.bool("wan") { leave.option("wan", 1) } else { leave };
+    let leave = if flags.bool("wan") {
+        leave.option("wan", 1)
+    } else {
+        leave
+    };
     console.wait(leave, "Error force leaving")
 }
 
@@ -53,7 +59,11 @@ fn info(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     for (group, numbers) in &itself.stats {
         console.line(&format!("{group}:"));
         for (name, value) in numbers {
-            console.print(&format!("\t{} = {}\n", visible::line(name), visible::line(value)));
+            console.print(&format!(
+                "\t{} = {}\n",
+                visible::line(name),
+                visible::line(value)
+            ));
         }
     }
     Ok(())
@@ -77,7 +87,9 @@ Makes the agent join the pool that the agents at these addresses belong to.
 /// Source: Consul 2.1 documentation, "Commands".
 fn join(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.words.is_empty() {
-        return Err(Failure::with_usage("At least one address to join must be specified."));
+        return Err(Failure::with_usage(
+            "At least one address to join must be specified.",
+        ));
     }
     if flags.words.iter().any(|word| word.contains("provider=")) {
         return Err(Failure::text(
@@ -88,7 +100,11 @@ fn join(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut joined = 0_usize;
     for address in &flags.words {
         let join = client.agent().join(address);
-        let join = if flags.bool("wan") { join.option("wan", 1) } else { join };
+        let join = if flags.bool("wan") {
+            join.option("wan", 1)
+        } else {
+            join
+        };
         match console.wait(join, &format!("Error joining address '{address}'")) {
             Ok(()) => joined += 1,
             Err(failure) => console.error_lines(&failure.text.unwrap_or_default()),
@@ -97,7 +113,9 @@ fn join(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if joined == 0 {
         return Err(Failure::text("Failed to join any nodes."));
     }
-    console.line(&format!("Successfully joined cluster by contacting {joined} nodes."));
+    console.line(&format!(
+        "Successfully joined cluster by contacting {joined} nodes."
+    ));
     Ok(())
 }
 
@@ -119,7 +137,9 @@ fn leave(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !flags.words.is_empty() {
         console.print(&help::command(console.program(), &LEAVE, &[]));
         let found = flags.words.join(" ");
-        return Err(Failure::text(format!("Error found unexpected args: [{found}]")));
+        return Err(Failure::text(format!(
+            "Error found unexpected args: [{found}]"
+        )));
     }
     let client = console.client(flags)?;
     console.wait(client.agent().leave(), "Error leaving")?;

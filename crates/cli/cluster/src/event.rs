@@ -15,9 +15,15 @@ store them.
 ",
     flags: &[
         Flag::text("name", "The event's name; required."),
-        Flag::text("node", "Only nodes whose name matches this regular expression."),
+        Flag::text(
+            "node",
+            "Only nodes whose name matches this regular expression.",
+        ),
         Flag::text("service", "Only nodes with a service that matches this."),
-        Flag::text("tag", "Only services with a tag that matches this; needs -service."),
+        Flag::text(
+            "tag",
+            "Only services with a tag that matches this; needs -service.",
+        ),
     ],
     word_rule: WordRule::CountedByCommand,
     run: Run::Flags(run),
@@ -33,11 +39,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let filters = ["node", "service", "tag"].map(|name| (name, flags.text_or(name, "")));
     for (name, expression) in filters {
         if let Some(why) = refused(expression) {
-            return Err(Failure::text(format!("Failed to compile {name} filter regexp: {why}")));
+            return Err(Failure::text(format!(
+                "Failed to compile {name} filter regexp: {why}"
+            )));
         }
     }
     if !flags.text_or("tag", "").is_empty() && flags.text_or("service", "").is_empty() {
-        return Err(Failure::text("Cannot provide tag filter without service filter."));
+        return Err(Failure::text(
+            "Cannot provide tag filter without service filter.",
+        ));
     }
     let payload = match flags.words.as_slice() {
         [] => "",

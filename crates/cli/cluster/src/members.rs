@@ -22,9 +22,18 @@ member matches.
 ",
     flags: &[
         Flag::bool("detailed", "Show every tag of each member."),
-        Flag::text("filter", "Only members for which this filter expression is true."),
-        Flag::text("segment", "Only members of this network segment (Consul Enterprise)."),
-        Flag::text("status", "Only members whose status matches this regular expression."),
+        Flag::text(
+            "filter",
+            "Only members for which this filter expression is true.",
+        ),
+        Flag::text(
+            "segment",
+            "Only members of this network segment (Consul Enterprise).",
+        ),
+        Flag::text(
+            "status",
+            "Only members whose status matches this regular expression.",
+        ),
         Flag::bool("wan", "Ask for the servers of all datacenters instead."),
     ],
     word_rule: WordRule::TOLERATED,
@@ -53,7 +62,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let pattern = Regex::new(pattern).map_err(|error| refuse(error.to_string()))?;
     let client = console.client(flags)?;
     let read = client.agent().members();
-    let read = if flags.bool("wan") { read.option("wan", 1) } else { read };
+    let read = if flags.bool("wan") {
+        read.option("wan", 1)
+    } else {
+        read
+    };
     let read = match flags.text("segment") {
         // The servers refuse a segment of the WAN pool.
         None if flags.bool("wan") => read,
@@ -79,7 +92,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // Scripts get what Consul prints.
     if console.is_terminal()
         && let Ok(itself) = console.wait(client.agent().itself(), "")
-        && let Some(cause) = itself.stats.get("consul").and_then(|stats| stats.get("no_leader"))
+        && let Some(cause) = itself
+            .stats
+            .get("consul")
+            .and_then(|stats| stats.get("no_leader"))
     {
         console.error(&messages::no_leader(cause));
     }
@@ -94,7 +110,10 @@ fn name_segment(member: &mut Member) {
         (_, segment) => segment.to_string(),
     };
     member.tags.insert(SEGMENT.to_string(), segment);
-    member.tags.entry(PARTITION.to_string()).or_insert_with(|| "default".to_string());
+    member
+        .tags
+        .entry(PARTITION.to_string())
+        .or_insert_with(|| "default".to_string());
 }
 
 fn status(member: &Member) -> &'static str {
@@ -129,8 +148,17 @@ fn address(member: &Member) -> String {
 
 /// `shows_commit`: the builds of one release differ in their commits.
 fn plain(members: &[Member], shows_commit: bool) -> Vec<Vec<String>> {
-    let head =
-        ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Partition", "Segment"];
+    let head = [
+        "Node",
+        "Address",
+        "Status",
+        "Type",
+        "Build",
+        "Protocol",
+        "DC",
+        "Partition",
+        "Segment",
+    ];
     let mut rows = vec![head.map(str::to_string).to_vec()];
     rows.extend(members.iter().map(|member| {
         let known = |name: &str, default: &str| match tag(member, name) {
@@ -139,13 +167,21 @@ fn plain(members: &[Member], shows_commit: bool) -> Vec<Vec<String>> {
         };
         // The release is followed by a colon and the commit.
         let build = build(member);
-        let build = if shows_commit { build } else { build.split(':').next().unwrap_or_default() };
+        let build = if shows_commit {
+            build
+        } else {
+            build.split(':').next().unwrap_or_default()
+        };
         vec![
             member.name.clone(),
             address(member),
             status(member).to_string(),
             kind(member).to_string(),
-            if build.is_empty() { "unknown".to_string() } else { build.to_string() },
+            if build.is_empty() {
+                "unknown".to_string()
+            } else {
+                build.to_string()
+            },
             // A member that left has no tag for its protocol.
             if member.status == STATUS_LEFT {
                 member.protocol_cur.to_string()
@@ -161,11 +197,23 @@ fn plain(members: &[Member], shows_commit: bool) -> Vec<Vec<String>> {
 }
 
 fn detailed(members: &[Member]) -> Vec<Vec<String>> {
-    let mut rows = vec![["Node", "Address", "Status", "Tags"].map(str::to_string).to_vec()];
+    let mut rows = vec![
+        ["Node", "Address", "Status", "Tags"]
+            .map(str::to_string)
+            .to_vec(),
+    ];
     rows.extend(members.iter().map(|member| {
-        let tags: Vec<_> =
-            member.tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        vec![member.name.clone(), address(member), status(member).to_string(), tags.join(",")]
+        let tags: Vec<_> = member
+            .tags
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        vec![
+            member.name.clone(),
+            address(member),
+            status(member).to_string(),
+            tags.join(","),
+        ]
     }));
     rows
 }

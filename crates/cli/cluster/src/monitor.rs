@@ -16,7 +16,10 @@ be lower than the agent's own log_level.
 ",
     flags: &[
         Flag::bool("log-json", "Show lines as JSON."),
-        Flag::text("log-level", "trace, debug, info (the default), warn or error."),
+        Flag::text(
+            "log-level",
+            "trace, debug, info (the default), warn or error.",
+        ),
     ],
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(run),
@@ -45,7 +48,10 @@ async fn follow(
         match log.next().await {
             Ok(Some(part)) => {
                 begun.extend_from_slice(&part);
-                let lines = begun.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+                let lines = begun
+                    .iter()
+                    .rposition(|byte| *byte == b'\n')
+                    .map_or(0, |at| at + 1);
                 let rest = begun.split_off(lines);
                 console.print(&visible::bytes(&std::mem::replace(&mut begun, rest)));
             }

@@ -26,7 +26,10 @@ empty data directories:
 ",
     flags: &[
         Flag::text("data-dir", "The data directory of a stopped server."),
-        Flag::bool("lead", "Make this server the only one in its cluster. It cannot be undone."),
+        Flag::bool(
+            "lead",
+            "Make this server the only one in its cluster. It cannot be undone.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::LOCAL
@@ -79,13 +82,23 @@ fn description(server: &SurvivingServer) -> String {
         false => "none".to_owned(),
     };
     let text = block(&[
-        ("Server", own_row.map_or_else(|| "unknown".to_owned(), |row| row.name.to_string())),
+        (
+            "Server",
+            own_row.map_or_else(|| "unknown".to_owned(), |row| row.name.to_string()),
+        ),
         ("Node ID", server.identity.node_id.to_string()),
-        ("Last entry", format!("term {}, index {}", data.last_term, data.last_index)),
+        (
+            "Last entry",
+            format!("term {}, index {}", data.last_term, data.last_index),
+        ),
         ("Perhaps not committed", unsure),
         ("Snapshot", format!("up to index {}", data.snapshot_index)),
     ]);
-    let mut rows = vec![["Other servers", "Address", "Voter"].map(str::to_owned).to_vec()];
+    let mut rows = vec![
+        ["Other servers", "Address", "Voter"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
     rows.extend(data.others().into_iter().map(|other| {
         let name = other.server.as_ref().map(|row| row.name.to_string());
         let address = other.server.map(|row| row.address);

@@ -49,7 +49,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Ok(Verdict::Warning) => Err(Failure::code(EXIT_WARNING)),
         Ok(Verdict::Critical) => Err(Failure::code(EXIT_CRITICAL)),
         Ok(Verdict::Unknown) => Err(Failure::code(EXIT_UNKNOWN)),
-        Err(failure) => Err(Failure { code: EXIT_UNKNOWN, ..failure }),
+        Err(failure) => Err(Failure {
+            code: EXIT_UNKNOWN,
+            ..failure
+        }),
     }
 }
 
@@ -57,7 +60,9 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
     let allowed = allowed_areas(flags)?;
     let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
     let request = async {
-        let answer = raw::read(&client, (ROUTE, ""), &[]).timeout(ANSWER_WAIT_MAX).await;
+        let answer = raw::read(&client, (ROUTE, ""), &[])
+            .timeout(ANSWER_WAIT_MAX)
+            .await;
         answer.map_err(|error| match error.status() {
             Some(NOT_FOUND) => "the agent runs an older release; upgrade it".to_owned(),
             _ => error.to_string(),
@@ -81,18 +86,27 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
 
 fn allowed_areas(flags: &Parsed) -> Result<Vec<Area>, Failure> {
     let area = |name: &String| {
-        Area::ALL.into_iter().find(|area| area.name() == *name).ok_or_else(|| {
-            let names = Area::ALL.map(Area::name).join(", ");
-            Failure::text(format!("Unknown area {name:?}. The areas are: {names}"))
-        })
+        Area::ALL
+            .into_iter()
+            .find(|area| area.name() == *name)
+            .ok_or_else(|| {
+                let names = Area::ALL.map(Area::name).join(", ");
+                Failure::text(format!("Unknown area {name:?}. The areas are: {names}"))
+            })
     };
     flags.list("allow-unchecked").iter().map(area).collect()
 }
 
 /// The first line is the whole verdict, since a monitor may show only that.
 fn text(diagnosis: &Diagnosis) -> String {
-    let Diagnosis { datacenter, total, .. } = diagnosis;
-    let problems = if *total == 1 { "1 problem".to_owned() } else { format!("{total} problems") };
+    let Diagnosis {
+        datacenter, total, ..
+    } = diagnosis;
+    let problems = if *total == 1 {
+        "1 problem".to_owned()
+    } else {
+        format!("{total} problems")
+    };
     let mut lines = vec![match diagnosis.status {
         Verdict::Well => format!("All is well in {datacenter}."),
         Verdict::Warning => format!("Warning: {problems} in {datacenter}."),
@@ -104,24 +118,48 @@ fn text(diagnosis: &Diagnosis) -> String {
         lines.extend(problem_lines(problem));
     }
     if !diagnosis.omitted.is_empty() {
-        let omitted = |Omitted { kind, severity, count }: &Omitted| {
-            format!("  {count} more of the kind {} ({})", kind.name(), severity.name())
+        let omitted = |Omitted {
+                           kind,
+                           severity,
+                           count,
+                       }: &Omitted| {
+            format!(
+                "  {count} more of the kind {} ({})",
+                kind.name(),
+                severity.name()
+            )
         };
         lines.extend([String::new(), "Not listed:".to_owned()]);
         lines.extend(diagnosis.omitted.iter().map(omitted));
     }
     if !diagnosis.unchecked.is_empty() {
         lines.extend([String::new(), "Not checked, or only in part:".to_owned()]);
-        lines.extend(diagnosis.unchecked.iter().map(|gap| format!("  {}", gap.summary)));
+        lines.extend(
+            diagnosis
+                .unchecked
+                .iter()
+                .map(|gap| format!("  {}", gap.summary)),
+        );
     }
-    lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+    lines
+        .iter()
+        .map(|line| format!("{}\n", visible::line(line)))
+        .collect()
 }
 
 fn problem_lines(problem: &Problem) -> Vec<String> {
-    let flapping = if problem.is_flapping { ", flapping" } else { "" };
+    let flapping = if problem.is_flapping {
+        ", flapping"
+    } else {
+        ""
+    };
     let since = problem.since.0.map(|time| format!("{time}{flapping}"));
     // The summary of a service's problem says that it is down.
-    let unavailable = problem.subject.service.is_empty().then(|| problem.unavailable.to_string());
+    let unavailable = problem
+        .subject
+        .service
+        .is_empty()
+        .then(|| problem.unavailable.to_string());
     let nodes = (problem.nodes.count > 1).then(|| problem.nodes.to_string());
     let details = [
         ("Cause:", problem.cause.replace('\n', " ")),

@@ -14,8 +14,10 @@ use tribune_sorted::SortedSet;
 use super::requests::{KV, Requests, count};
 use super::without_slash;
 
-pub(super) const WAIT: Flag =
-    Flag::bool("wait", "Wait until all nodes have the keys, or have failed.");
+pub(super) const WAIT: Flag = Flag::bool(
+    "wait",
+    "Wait until all nodes have the keys, or have failed.",
+);
 pub(super) const TIMEOUT: Flag =
     Flag::text("timeout", "How long to wait for the nodes; 2m by default.");
 
@@ -60,12 +62,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         true => settle(console, &requests, prefix, None, timeout(flags)?)?,
         false => read(&requests, prefix, ("applied", String::new()))?,
     };
-    output::show(console, as_json, &applied, |Applied { nodes, listeners, incomplete }| {
-        let summary =
-            if *incomplete && nodes.is_empty() { String::new() } else { summary(nodes) + "\n" };
-        let tables = [nodes_table(nodes), listeners_table(listeners), summary];
-        Vec::from_iter(tables.into_iter().filter(|table| !table.is_empty())).join("\n")
-    });
+    output::show(
+        console,
+        as_json,
+        &applied,
+        |Applied {
+             nodes,
+             listeners,
+             incomplete,
+         }| {
+            let summary = if *incomplete && nodes.is_empty() {
+                String::new()
+            } else {
+                summary(nodes) + "\n"
+            };
+            let tables = [nodes_table(nodes), listeners_table(listeners), summary];
+            Vec::from_iter(tables.into_iter().filter(|table| !table.is_empty())).join("\n")
+        },
+    );
     verdict(&applied, flags.bool("wait"))
 }
 
@@ -104,7 +118,9 @@ pub(super) fn conclude(
     let mut line = summary(&nodes);
     let current = nodes.iter().filter(|node| node.state == NodeState::Current);
     if let Some(slowest) = current.min_by_key(|node| node.age_ms)
-        && let Some(time) = began.elapsed().checked_sub(Duration::from_millis(slowest.age_ms))
+        && let Some(time) = began
+            .elapsed()
+            .checked_sub(Duration::from_millis(slowest.age_ms))
     {
         let node = tribune_api::visible::line(&slowest.node);
         line = format!("Slowest: {node}, after {} ms\n{line}", time.as_millis());
@@ -155,25 +171,39 @@ pub(super) fn settle(
 fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut known: Vec<NodeProgress>) {
     let listed = SortedSet::from_iter(nodes.iter().map(|node| &node.node));
     known.retain(|node| !listed.contains(&node.node));
-    for node in known.iter_mut().filter(|node| node.state == NodeState::Behind) {
+    for node in known
+        .iter_mut()
+        .filter(|node| node.state == NodeState::Behind)
+    {
         (node.state, node.error) = (NodeState::Silent, "it no longer reports".to_owned());
     }
     nodes.append(&mut known);
 }
 
 /// Whoever waits wants a proof, and no node is none.
-fn verdict(Applied { nodes, incomplete, .. }: &Applied, needs_node: bool) -> Result<(), Failure> {
+fn verdict(
+    Applied {
+        nodes, incomplete, ..
+    }: &Applied,
+    needs_node: bool,
+) -> Result<(), Failure> {
     let hidden = "The token may not read all nodes that apply these keys, or not their prefixes";
     let is_current = nodes.iter().all(|node| node.state == NodeState::Current);
     match is_current && !(needs_node && nodes.is_empty()) {
-        _ if *incomplete => Err(Failure { code: EXIT_INCOMPLETE, ..Failure::text(hidden) }),
+        _ if *incomplete => Err(Failure {
+            code: EXIT_INCOMPLETE,
+            ..Failure::text(hidden)
+        }),
         true => Ok(()),
         false => Err(Failure::code(EXIT_INCOMPLETE)),
     }
 }
 
 fn summary(nodes: &[NodeProgress]) -> String {
-    let current = nodes.iter().filter(|node| node.state == NodeState::Current).count();
+    let current = nodes
+        .iter()
+        .filter(|node| node.state == NodeState::Current)
+        .count();
     match nodes.len() {
         0 => "No node applies these keys".to_owned(),
         1 => format!("{current} of 1 node has it"),
@@ -183,36 +213,81 @@ fn summary(nodes: &[NodeProgress]) -> String {
 
 /// The worst nodes, and the number of good ones.
 pub(super) fn live_table(nodes: &[NodeProgress]) -> String {
-    let mut open =
-        Vec::from_iter(nodes.iter().filter(|it| it.state != NodeState::Current).cloned());
+    let mut open = Vec::from_iter(
+        nodes
+            .iter()
+            .filter(|it| it.state != NodeState::Current)
+            .cloned(),
+    );
     open.order_by_key(|node| Reverse(node.state));
     open.truncate(LIVE_ROWS_MAX);
     nodes_table(&open) + &summary(nodes)
 }
 
 fn nodes_table(nodes: &[NodeProgress]) -> String {
-    let mut rows = vec![["Node", "State", "Index", "Hash", "Error"].map(str::to_owned).to_vec()];
-    for NodeProgress { node, state, error, syncs, .. } in nodes {
+    let mut rows = vec![
+        ["Node", "State", "Index", "Hash", "Error"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
+    for NodeProgress {
+        node,
+        state,
+        error,
+        syncs,
+        ..
+    } in nodes
+    {
         let indexes = syncs.iter().map(|sync| match &sync.applied {
             Some(version) if version.pushes.is_empty() => version.index.to_string(),
             Some(version) => format!("{}+push", version.index),
             None => "-".to_owned(),
         });
-        let hashes =
-            syncs.iter().map(|sync| sync.hash.chars().take(HASH_CHARS).collect::<String>());
+        let hashes = syncs
+            .iter()
+            .map(|sync| sync.hash.chars().take(HASH_CHARS).collect::<String>());
         let [indexes, hashes] = [Vec::from_iter(indexes), hashes.collect()].map(|it| it.join(","));
         let error = error.split_whitespace().collect::<Vec<_>>().join(" ");
-        rows.push(vec![node.clone(), state.name().to_owned(), indexes, hashes, error]);
+        rows.push(vec![
+            node.clone(),
+            state.name().to_owned(),
+            indexes,
+            hashes,
+            error,
+        ]);
     }
-    if nodes.is_empty() { String::new() } else { table(&rows) }
+    if nodes.is_empty() {
+        String::new()
+    } else {
+        table(&rows)
+    }
 }
 
 pub(super) fn listeners_table(listeners: &[Listener]) -> String {
-    let mut rows = vec![["Listener", "Node", "Key", "By"].map(str::to_owned).to_vec()];
-    for Listener { node, address, key, recurse, feed } in listeners {
-        let key = if *recurse { format!("{key}*") } else { key.clone() };
+    let mut rows = vec![
+        ["Listener", "Node", "Key", "By"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
+    for Listener {
+        node,
+        address,
+        key,
+        recurse,
+        feed,
+    } in listeners
+    {
+        let key = if *recurse {
+            format!("{key}*")
+        } else {
+            key.clone()
+        };
         let by = if *feed { "feed" } else { "blocking query" };
         rows.push(vec![address.clone(), node.clone(), key, by.to_owned()]);
     }
-    if listeners.is_empty() { String::new() } else { table(&rows) }
+    if listeners.is_empty() {
+        String::new()
+    } else {
+        table(&rows)
+    }
 }

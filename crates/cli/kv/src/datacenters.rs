@@ -23,15 +23,24 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) fn check(flags: &Parsed, home: &Requests, prefix: &str) -> Result<(), Failure> {
     let (own, others) = list(flags, home, prefix)?;
     let own = own.and_then(|own| own.report).unwrap_or_default();
-    if let Some(copy) = own.key_copies().find(|copy| prefix.starts_with(&copy.prefix)) {
+    if let Some(copy) = own
+        .key_copies()
+        .find(|copy| prefix.starts_with(&copy.prefix))
+    {
         let Replication { prefix, source, .. } = copy;
-        return Err(failure(format!("{prefix} is copied from {source}: use -datacenter={source}")));
+        return Err(failure(format!(
+            "{prefix} is copied from {source}: use -datacenter={source}"
+        )));
     }
     let lacks_copy = |it: &DatacenterStatus| {
-        it.report.as_ref().is_some_and(|it| !it.incomplete && it.key_copies().next().is_none())
+        it.report
+            .as_ref()
+            .is_some_and(|it| !it.incomplete && it.key_copies().next().is_none())
     };
     if !others.is_empty() && others.iter().all(lacks_copy) {
-        return Err(failure(format!("No datacenter copies {prefix}: add it to kv_replication")));
+        return Err(failure(format!(
+            "No datacenter copies {prefix}: add it to kv_replication"
+        )));
     }
     Ok(())
 }
@@ -39,9 +48,13 @@ pub(super) fn check(flags: &Parsed, home: &Requests, prefix: &str) -> Result<(),
 /// Waits for the copies after old values were erased, and names those that may still have them.
 pub(super) fn warn_of_unreached(console: &mut Console, home: &Requests, key: &str) {
     // An agent of an earlier version has no such route.
-    let all: Vec<Unreached> = home.get(("/v1/kv-copies/", key), &Vec::new()).unwrap_or_default();
+    let all: Vec<Unreached> = home
+        .get(("/v1/kv-copies/", key), &Vec::new())
+        .unwrap_or_default();
     for Unreached { datacenter, why } in all {
-        console.error(&format!("Warning: {datacenter} may still have old values: {why}"));
+        console.error(&format!(
+            "Warning: {datacenter} may still have old values: {why}"
+        ));
     }
 }
 
@@ -51,10 +64,15 @@ fn list(
     home: &Requests,
     prefix: &str,
 ) -> Result<(Option<DatacenterStatus>, Vec<DatacenterStatus>), Failure> {
-    let (answer, _) = home.read((DATACENTERS_ROUTE, ""), &vec![("prefix", prefix.to_owned())])?;
+    let (answer, _) = home.read(
+        (DATACENTERS_ROUTE, ""),
+        &vec![("prefix", prefix.to_owned())],
+    )?;
     let mut all = decode::datacenters(answer).map_err(unexpected_answer)?;
     let name = flags.given("datacenter");
-    let own = all.iter().position(|it| name.is_none_or(|name| it.name.eq_ignore_ascii_case(name)));
+    let own = all
+        .iter()
+        .position(|it| name.is_none_or(|name| it.name.eq_ignore_ascii_case(name)));
     Ok((own.map(|own| all.remove(own)), all))
 }
 
@@ -78,9 +96,13 @@ pub(super) fn wait(
         let name = &datacenter.name;
         let there = Requests::new(console, &flags.with("datacenter", name))?;
         match wait_for_one(console, (home, &there), datacenter, prefix, began + timeout) {
-            Ok(Applied { nodes, incomplete, .. }) => {
-                let named =
-                    |it: NodeProgress| NodeProgress { node: format!("{}.{name}", it.node), ..it };
+            Ok(Applied {
+                nodes, incomplete, ..
+            }) => {
+                let named = |it: NodeProgress| NodeProgress {
+                    node: format!("{}.{name}", it.node),
+                    ..it
+                };
                 all.nodes.extend(nodes.into_iter().map(named));
                 all.incomplete |= incomplete;
             }
@@ -102,7 +124,10 @@ fn wait_for_one(
     prefix: &str,
     until: Instant,
 ) -> Result<Applied, Failure> {
-    let report = datacenter.report.as_ref().ok_or_else(|| Failure::text(&datacenter.error))?;
+    let report = datacenter
+        .report
+        .as_ref()
+        .ok_or_else(|| Failure::text(&datacenter.error))?;
     if report.incomplete {
         return Err(Failure::text("the token cannot read these keys there"));
     }
@@ -110,7 +135,12 @@ fn wait_for_one(
         console.line(&format!("{} does not copy {prefix}", datacenter.name));
     }
     let mut all = Applied::default();
-    for Replication { prefix: copied, error, .. } in report.key_copies() {
+    for Replication {
+        prefix: copied,
+        error,
+        ..
+    } in report.key_copies()
+    {
         let shared = prefix.max(copied.as_str());
         loop {
             let is_late = Instant::now() >= until;
@@ -125,16 +155,24 @@ fn wait_for_one(
             match first_difference(&copy, &source) {
                 None => break,
                 Some(pair) if is_late => {
-                    let why =
-                        if pair.session.is_empty() { error } else { "A session holds it there" };
+                    let why = if pair.session.is_empty() {
+                        error
+                    } else {
+                        "A session holds it there"
+                    };
                     return Err(Failure::text(format!("{} is not copied. {why}", pair.key)));
                 }
                 Some(_) => sleep(PAUSE),
             }
         }
         console.line(&format!("{} has a copy of {shared}", datacenter.name));
-        let found =
-            settle(console, there, shared, None, until.saturating_duration_since(Instant::now()))?;
+        let found = settle(
+            console,
+            there,
+            shared,
+            None,
+            until.saturating_duration_since(Instant::now()),
+        )?;
         all.nodes.extend(found.nodes);
         all.incomplete |= found.incomplete;
     }
@@ -153,6 +191,7 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     pairs.into_values().find_map(|(old, new)| {
         let content = |pair: &'a KvPair| (&pair.value, pair.flags);
         let is_lock = new.or(old).is_some_and(|pair| !pair.session.is_empty());
-        old.or(new).filter(|_| !is_lock && old.map(content) != new.map(content))
+        old.or(new)
+            .filter(|_| !is_lock && old.map(content) != new.map(content))
     })
 }

@@ -18,7 +18,10 @@ Deletes a key. It is not an error if the key does not exist.
     $ {program} kv delete -cas -modify-index=120 web/port
 ",
     flags: &[
-        Flag::bool("cas", "Delete only if the key's index is still -modify-index."),
+        Flag::bool(
+            "cas",
+            "Delete only if the key's index is still -modify-index.",
+        ),
         Flag::uint("modify-index", "The index -cas expects."),
         REASON,
         Flag::bool("recurse", "Delete every key with the prefix."),
@@ -35,9 +38,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(missing_key());
     }
     if flags.text("modify-index").is_some() && !flags.bool("cas") {
-        return Err(Failure::text("Error! Missing -cas (required with -modify-index)"));
+        return Err(Failure::text(
+            "Error! Missing -cas (required with -modify-index)",
+        ));
     }
-    let index = flags.bool("cas").then(|| flags.uint("modify-index").unwrap_or(0));
+    let index = flags
+        .bool("cas")
+        .then(|| flags.uint("modify-index").unwrap_or(0));
     if recurse && index.is_some() {
         return Err(Failure::text("Cannot specify both -cas and -recurse!"));
     }
@@ -52,10 +59,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let exact = key_bytes(console, word);
     if let Some(index) = index {
         if !console.wait(with_reason(kv.delete_cas(exact, index), flags), &failed)? {
-            return Err(Failure::text(format!("Error! Did not delete key {key}: CAS failed")));
+            return Err(Failure::text(format!(
+                "Error! Did not delete key {key}: CAS failed"
+            )));
         }
     } else {
-        let delete = if recurse { kv.delete_tree(exact) } else { kv.delete(exact) };
+        let delete = if recurse {
+            kv.delete_tree(exact)
+        } else {
+            kv.delete(exact)
+        };
         console.wait(with_reason(delete, flags), &failed)?;
     }
     let what = if recurse { "keys with prefix" } else { "key" };

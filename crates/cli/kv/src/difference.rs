@@ -29,7 +29,10 @@ pub(super) struct Content<'a> {
 
 impl<'a> Content<'a> {
     pub fn of_key(pair: &'a KvPair) -> Content<'a> {
-        Content { value: &pair.value.0, flags: pair.flags }
+        Content {
+            value: &pair.value.0,
+            flags: pair.flags,
+        }
     }
 
     pub fn of_file(value: &'a [u8]) -> Content<'a> {
@@ -41,17 +44,33 @@ impl<'a> Difference<'a> {
     pub fn of_key(diff: &'a KeyDiff) -> Difference<'a> {
         let [before, after] =
             [&diff.before, &diff.after].map(|pair| pair.as_ref().map(Content::of_key));
-        Difference { name: &diff.key, before, after }
+        Difference {
+            name: &diff.key,
+            before,
+            after,
+        }
     }
 
     pub fn reversed(self) -> Difference<'a> {
-        Difference { name: self.name, before: self.after, after: self.before }
+        Difference {
+            name: self.name,
+            before: self.after,
+            after: self.before,
+        }
     }
 }
 
 /// Shows all names, and at most `most` lines of each of the first `most` values.
 pub(super) fn show(console: &mut Console, all: &[Difference<'_>], most: usize) {
-    for (number, Difference { name, before, after }) in all.iter().enumerate() {
+    for (
+        number,
+        Difference {
+            name,
+            before,
+            after,
+        },
+    ) in all.iter().enumerate()
+    {
         let change = match (before, after) {
             (None, _) => "added",
             (_, None) => "deleted",
@@ -63,10 +82,20 @@ pub(super) fn show(console: &mut Console, all: &[Difference<'_>], most: usize) {
         }
         let (old, new) = (before.unwrap_or_default(), after.unwrap_or_default());
         if old.flags != new.flags && after.is_some() {
-            console.line(&format!("    (flags: {} before, {} after)", old.flags, new.flags));
+            console.line(&format!(
+                "    (flags: {} before, {} after)",
+                old.flags, new.flags
+            ));
         }
-        let lines = if old.value == new.value { Vec::new() } else { lines(old.value, new.value) };
-        lines.iter().take(most).for_each(|line| console.line(&format!("    {line}")));
+        let lines = if old.value == new.value {
+            Vec::new()
+        } else {
+            lines(old.value, new.value)
+        };
+        lines
+            .iter()
+            .take(most)
+            .for_each(|line| console.line(&format!("    {line}")));
         if lines.len() > most {
             console.line(&format!("    ({} more)", count(lines.len() - most, "line")));
         }
@@ -74,9 +103,17 @@ pub(super) fn show(console: &mut Console, all: &[Difference<'_>], most: usize) {
 }
 
 fn lines(before: &[u8], after: &[u8]) -> Vec<String> {
-    let text = |bytes| str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    let text = |bytes| {
+        str::from_utf8(bytes)
+            .ok()
+            .filter(|text| !text.contains('\0'))
+    };
     let (Some(old), Some(new)) = (text(before), text(after)) else {
-        return vec![format!("(binary: {} bytes before, {} after)", before.len(), after.len())];
+        return vec![format!(
+            "(binary: {} bytes before, {} after)",
+            before.len(),
+            after.len()
+        )];
     };
     if [(old, new), (new, old)]
         .iter()
@@ -87,11 +124,16 @@ fn lines(before: &[u8], after: &[u8]) -> Vec<String> {
     if old.lines().eq(new.lines()) && !old.is_empty() && !new.is_empty() {
         return vec!["(only the line endings differ)".to_owned()];
     }
-    let diff = TextDiff::configure().timeout(COMPARE_TIME_MAX).diff_lines(old, new);
+    let diff = TextDiff::configure()
+        .timeout(COMPARE_TIME_MAX)
+        .diff_lines(old, new);
     let mut lines = Vec::new();
     for group in diff.grouped_ops(2) {
         lines.extend((!lines.is_empty()).then(|| "...".to_owned()));
-        for change in group.iter().flat_map(|operation| diff.iter_changes(operation)) {
+        for change in group
+            .iter()
+            .flat_map(|operation| diff.iter_changes(operation))
+        {
             lines.push(format!(
                 "{} {}",
                 change.tag(),

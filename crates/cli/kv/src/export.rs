@@ -58,7 +58,11 @@ mod tests {
 
     #[test]
     fn an_export_is_indented_by_tabs_and_escaped_as_go_does() {
-        let entry = Entry { key: "a<b".into(), flags: 3, ..Entry::default() };
+        let entry = Entry {
+            key: "a<b".into(),
+            flags: 3,
+            ..Entry::default()
+        };
         let expected =
             "[\n\t{\n\t\t\"key\": \"a\\u003cb\",\n\t\t\"flags\": 3,\n\t\t\"value\": \"\"\n\t}\n]\n";
         assert_eq!(render(&[entry]).unwrap(), expected);

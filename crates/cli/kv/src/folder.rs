@@ -37,7 +37,8 @@ enum Problem {
 
 /// True if a part of the name begins with a dot, and is a name of a file.
 pub(super) fn is_hidden(name: &str) -> bool {
-    name.split('/').any(|part| part.starts_with('.') && part != "." && part != "..")
+    name.split('/')
+        .any(|part| part.starts_with('.') && part != "." && part != "..")
 }
 
 /// Also returns the hidden names, except Git's and Tribune's files: nobody expects keys for them.
@@ -45,7 +46,10 @@ pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> 
     let mut hidden = BTreeSet::new();
     let (mut files, mut bytes, mut folders) = (Files::new(), 0, vec![String::new()]);
     while let Some(folder) = folders.pop() {
-        let failed = |name: &str, problem| ReadError { path: root.join(name), problem };
+        let failed = |name: &str, problem| ReadError {
+            path: root.join(name),
+            problem,
+        };
         let entries =
             fs::read_dir(root.join(&folder)).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         for entry in entries.map_err(|error| failed(&folder, Problem::Io(error)))? {
@@ -55,7 +59,9 @@ pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> 
                 hidden.extend((!is_own(".git") && !is_own(".tribune-")).then(|| name.clone()));
                 continue;
             }
-            let found = entry.metadata().map_err(|error| failed(&name, Problem::Io(error)))?;
+            let found = entry
+                .metadata()
+                .map_err(|error| failed(&name, Problem::Io(error)))?;
             bytes += if found.is_file() { found.len() } else { 0 };
             match found.file_type() {
                 _ if entry.file_name().to_str().is_none() => {

@@ -22,8 +22,14 @@ Shows the value of a key, and exits 1 if there is none.
 ",
     flags: &[
         Flag::bool("base64", "Show values in base64."),
-        Flag::bool("detailed", "Show the indexes, flags and session of a key too."),
-        Flag::bool("keys", "Show only names with the prefix, up to the next separator."),
+        Flag::bool(
+            "detailed",
+            "Show the indexes, flags and session of a key too.",
+        ),
+        Flag::bool(
+            "keys",
+            "Show only names with the prefix, up to the next separator.",
+        ),
         Flag::bool("recurse", "Show every key with the prefix, as key:value."),
         Flag::text("separator", "The separator for -keys; a slash by default."),
     ],
@@ -32,8 +38,11 @@ Shows the value of a key, and exits 1 if there is none.
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (names, tree, in_base64) =
-        (flags.bool("keys"), flags.bool("recurse"), flags.bool("base64"));
+    let (names, tree, in_base64) = (
+        flags.bool("keys"),
+        flags.bool("recurse"),
+        flags.bool("base64"),
+    );
     let word = one_word(&flags.words)?.unwrap_or("");
     let key = without_slash(word);
     if key.is_empty() && !names && !tree {
@@ -51,7 +60,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let is_detailed = flags.bool("detailed");
         let shown = pairs.iter().map(|pair| {
             let key = console.name(&pair.key);
-            let begin = if is_detailed { details(pair, &key) } else { format!("{key}:") };
+            let begin = if is_detailed {
+                details(pair, &key)
+            } else {
+                format!("{key}:")
+            };
             with_value(&begin, pair, in_base64)
         });
         let shown: Vec<Vec<u8>> = shown.collect();
@@ -60,7 +73,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let found = console.wait(client.kv().get(exact), FAILED)?;
         let pair = found.ok_or_else(|| Failure::text(format!("Error! No key exists at: {key}")))?;
         let key = console.name(&pair.key);
-        let begin = if flags.bool("detailed") { details(&pair, &key) } else { String::new() };
+        let begin = if flags.bool("detailed") {
+            details(&pair, &key)
+        } else {
+            String::new()
+        };
         console.data(&with_value(&begin, &pair, in_base64));
     }
     Ok(())
@@ -71,14 +88,22 @@ const FAILED: &str = "Error querying Consul agent";
 /// A text, the value and a line end.
 fn with_value(begin: &str, pair: &KvPair, in_base64: bool) -> Vec<u8> {
     let bytes = pair.value.0.as_ref();
-    let encoded = if in_base64 { STANDARD.encode(bytes) } else { String::new() };
+    let encoded = if in_base64 {
+        STANDARD.encode(bytes)
+    } else {
+        String::new()
+    };
     let value = if in_base64 { encoded.as_bytes() } else { bytes };
     [begin.as_bytes(), value, b"\n"].concat()
 }
 
 /// All but the value, which comes last, since it may have several lines.
 fn details(pair: &KvPair, key: &str) -> String {
-    let session = if pair.session.is_empty() { "-" } else { &pair.session };
+    let session = if pair.session.is_empty() {
+        "-"
+    } else {
+        &pair.session
+    };
     let rows = [
         ("CreateIndex", pair.create_index.to_string()),
         ("Flags", pair.flags.to_string()),
@@ -87,6 +112,8 @@ fn details(pair: &KvPair, key: &str) -> String {
         ("ModifyIndex", pair.modify_index.to_string()),
         ("Session", visible::line(session).into_owned()),
     ];
-    let rows = rows.map(|(name, value)| format!("{name:<17}{value}\n")).concat();
+    let rows = rows
+        .map(|(name, value)| format!("{name:<17}{value}\n"))
+        .concat();
     format!("{rows}{:<17}", "Value")
 }

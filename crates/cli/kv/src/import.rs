@@ -30,7 +30,10 @@ content of a file (@file), or standard input (-).
     $ {program} kv import @web.json
     $ {program} kv import -prefix=copy/ @web.json
 ",
-    flags: &[Flag::text("prefix", "Prefix to add to each key, followed by a slash.")],
+    flags: &[Flag::text(
+        "prefix",
+        "Prefix to add to each key, followed by a slash.",
+    )],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
 };
@@ -69,12 +72,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let key = |(entry, value): (&Entry, Value)| {
         let key = joined(prefix, &entry.key);
         let body_bytes = OP_BYTES + key.len() + entry.value.len();
-        Key { key, value, body_bytes }
+        Key {
+            key,
+            value,
+            body_bytes,
+        }
     };
     let keys: Vec<Key> = entries.iter().zip(values).map(key).collect();
     if let Some(number) = keys.iter().position(|entry| entry.key.is_empty()) {
         let number = number + 1;
-        return Err(Failure::text(format!("Error! Entry {number} has no key. {NOTHING_IMPORTED}")));
+        return Err(Failure::text(format!(
+            "Error! Entry {number} has no key. {NOTHING_IMPORTED}"
+        )));
     }
     // An export has every key, also those that only a transaction or an escaped path can write.
     for Key { key, .. } in &keys {
@@ -163,7 +172,9 @@ fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure 
         _ => "You can import the whole file again.",
     };
     let cause = escape_message(&format!("{FAILED} for key {first}: {error}"));
-    Failure::multiline(format!("{cause}\n{done} of {total} keys are imported; {others}. {advice}"))
+    Failure::multiline(format!(
+        "{cause}\n{done} of {total} keys are imported; {others}. {advice}"
+    ))
 }
 
 /// How many of the next keys fit into a transaction.
@@ -177,18 +188,30 @@ fn batch_len(keys: &[Key], count_max: usize) -> usize {
 }
 
 async fn write(client: &Client, batch: &[Key]) -> Result<(), Error> {
-    if let [Key { key, value, body_bytes }] = batch
+    if let [
+        Key {
+            key,
+            value,
+            body_bytes,
+        },
+    ] = batch
         && (is_plain(key) || *body_bytes > TXN_BYTES_MAX)
     {
         // Alone, a value may be larger than in a transaction.
         return client.kv().put(key, value.clone()).await;
     }
-    let ops: Vec<_> =
-        batch.iter().map(|entry| txn::set(&*entry.key, entry.value.clone())).collect();
+    let ops: Vec<_> = batch
+        .iter()
+        .map(|entry| txn::set(&*entry.key, entry.value.clone()))
+        .collect();
     match client.txn(&ops).await? {
         TxnOutcome::Applied(_) => Ok(()),
         TxnOutcome::Refused(errors) => {
-            let body = errors.into_iter().map(|error| error.what).collect::<Vec<_>>().join("; ");
+            let body = errors
+                .into_iter()
+                .map(|error| error.what)
+                .collect::<Vec<_>>()
+                .join("; ");
             Err(Error::Status { status: 409, body })
         }
     }
@@ -249,7 +272,10 @@ const NOTHING_IMPORTED: &str = "Nothing was imported";
 
 /// The key of another namespace would overwrite the key of the same name here.
 fn require_default_tenancy(entry: &Entry) -> Result<(), Failure> {
-    for (field, name) in [("namespace", &entry.namespace), ("partition", &entry.partition)] {
+    for (field, name) in [
+        ("namespace", &entry.namespace),
+        ("partition", &entry.partition),
+    ] {
         if !["", "default"].contains(&name.as_str()) {
             return Err(Failure::text(format!(
                 "Error! The key {} is in the {field} {name:?}, and {field}s are a Consul \
@@ -265,7 +291,10 @@ fn require_default_tenancy(entry: &Entry) -> Result<(), Failure> {
 /// All values are decoded before the first write, so that a bad entry changes nothing.
 fn value(entry: &Entry) -> Result<Value, Failure> {
     let bytes = decode_base64(&entry.value).map_err(|error| {
-        Failure::text(format!("Error base 64 decoding value for key {}: {error}", entry.key))
+        Failure::text(format!(
+            "Error base 64 decoding value for key {}: {error}",
+            entry.key
+        ))
     })?;
     Ok(Value::from(bytes).flags(entry.flags))
 }
@@ -301,7 +330,11 @@ mod tests {
     }
 
     fn keys(count: usize) -> Vec<Key> {
-        let key = |at: usize| Key { key: at.to_string(), value: "".into(), body_bytes: 1000 };
+        let key = |at: usize| Key {
+            key: at.to_string(),
+            value: "".into(),
+            body_bytes: 1000,
+        };
         (0..count).map(key).collect()
     }
 
@@ -315,11 +348,16 @@ mod tests {
                 true => 413,
                 false if has_bad => 409,
                 false => {
-                    written.borrow_mut().extend(batch.iter().map(|entry| entry.key.clone()));
+                    written
+                        .borrow_mut()
+                        .extend(batch.iter().map(|entry| entry.key.clone()));
                     return Ok(());
                 }
             };
-            Err(Error::Status { status, body: String::new() })
+            Err(Error::Status {
+                status,
+                body: String::new(),
+            })
         };
         let mut shown = Vec::new();
         let done = write_all(&keys(count), write, |key| shown.push(key.to_owned())).await;
@@ -342,7 +380,12 @@ mod tests {
                 Err(Error::Status { status: 500, body })
             }
         };
-        let failure = write_all(&keys(100), lost, |_| {}).await.err().unwrap().text.unwrap();
+        let failure = write_all(&keys(100), lost, |_| {})
+            .await
+            .err()
+            .unwrap()
+            .text
+            .unwrap();
         let expected = "Error! Failed writing data for key 64: Unexpected response code: 500 (No \
                         cluster leader)\n64 of 100 keys are imported; of the next 36, from \"64\", \
                         either all are or none. You can import the whole file again.";
@@ -353,14 +396,30 @@ mod tests {
     async fn an_import_waits_while_the_servers_limit_requests() {
         let start = tokio::time::Instant::now();
         let requests = Cell::new(0);
-        let busy = || Err(Error::Status { status: 429, body: String::new() });
+        let busy = || {
+            Err(Error::Status {
+                status: 429,
+                body: String::new(),
+            })
+        };
         let every_second = async |_: &[Key]| {
             requests.set(requests.get() + 1);
-            if requests.get() % 2 == 0 { Ok(()) } else { busy() }
+            if requests.get() % 2 == 0 {
+                Ok(())
+            } else {
+                busy()
+            }
         };
         let mut count = 0;
-        assert!(write_all(&keys(640), every_second, |_| count += 1).await.is_ok());
-        assert_eq!((count, requests.get(), start.elapsed().as_secs()), (640, 20, 10));
+        assert!(
+            write_all(&keys(640), every_second, |_| count += 1)
+                .await
+                .is_ok()
+        );
+        assert_eq!(
+            (count, requests.get(), start.elapsed().as_secs()),
+            (640, 20, 10)
+        );
         let start = tokio::time::Instant::now();
         let never = async |_: &[Key]| busy();
         assert!(write_all(&keys(640), never, |_| {}).await.is_err());
@@ -370,7 +429,9 @@ mod tests {
     #[test]
     fn a_transaction_has_a_limit_in_bytes() {
         let mut large = keys(64);
-        large.iter_mut().for_each(|entry| entry.body_bytes = TXN_BYTES_MAX / 4);
+        large
+            .iter_mut()
+            .for_each(|entry| entry.body_bytes = TXN_BYTES_MAX / 4);
         assert_eq!(batch_len(&large, 64), 4);
         large[0].body_bytes = 2 * TXN_BYTES_MAX;
         assert_eq!(batch_len(&large, 64), 1);

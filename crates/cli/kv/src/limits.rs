@@ -36,7 +36,10 @@ limits would delete any existing version.
         ALL,
         Flag::count("bytes", "The memory limit for the history of the prefix."),
         FORMAT_FLAG,
-        Flag::count("history", "How many changes to keep for each key; 0 keeps none."),
+        Flag::count(
+            "history",
+            "How many changes to keep for each key; 0 keeps none.",
+        ),
         Flag::bool("reset", "Remove the limits of the prefix."),
     ],
     word_rule: WordRule::FlagsAnywhere,
@@ -64,8 +67,14 @@ them when, stay. Existing backups are not changed.
 const ROUTE: &str = "/v1/kv-limits/";
 
 fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let path = (ROUTE, without_slash(one_word(&flags.words)?.unwrap_or_default()));
-    let (mut query, as_json) = (params(flags, &["age", "bytes", "history"]), wants_json(flags)?);
+    let path = (
+        ROUTE,
+        without_slash(one_word(&flags.words)?.unwrap_or_default()),
+    );
+    let (mut query, as_json) = (
+        params(flags, &["age", "bytes", "history"]),
+        wants_json(flags)?,
+    );
     let writes = flags.bool("reset") || !query.is_empty();
     if writes && !flags.words.is_empty() {
         written_target(flags)?;
@@ -88,8 +97,18 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let all: Vec<HistoryLimits> = requests.get(path, &Vec::new())?;
     output::show(console, as_json, &all, |all| {
-        let row = |HistoryLimits { prefix, history, age, bytes, used_bytes }: &HistoryLimits| {
-            let prefix = if prefix.is_empty() { "(all)".to_owned() } else { prefix.clone() };
+        let row = |HistoryLimits {
+                       prefix,
+                       history,
+                       age,
+                       bytes,
+                       used_bytes,
+                   }: &HistoryLimits| {
+            let prefix = if prefix.is_empty() {
+                "(all)".to_owned()
+            } else {
+                prefix.clone()
+            };
             vec![
                 prefix,
                 history.to_string(),
@@ -98,8 +117,12 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 used_bytes.to_string(),
             ]
         };
-        let head = ["Prefix", "History", "Age", "Bytes", "Used"].map(str::to_owned).into();
-        table(&Vec::from_iter([head].into_iter().chain(all.iter().map(row))))
+        let head = ["Prefix", "History", "Age", "Bytes", "Used"]
+            .map(str::to_owned)
+            .into();
+        table(&Vec::from_iter(
+            [head].into_iter().chain(all.iter().map(row)),
+        ))
     });
     if flags.text("history") == Some("0") {
         datacenters::warn_of_unreached(console, &requests, path.1);
@@ -114,7 +137,9 @@ fn allow_missing_prefix(
     requests: &Requests,
 ) -> Result<(), Failure> {
     let all: Vec<HistoryLimits> = requests.get((ROUTE, ""), &Vec::new())?;
-    let Some(old) = all.iter().find(|limits| limits.prefix.is_empty()) else { return Ok(()) };
+    let Some(old) = all.iter().find(|limits| limits.prefix.is_empty()) else {
+        return Ok(());
+    };
     if let Some(loss) = loss::of_new_limits(requests, flags, old, &all) {
         return Err(failure(format!(
             "without a prefix, this sets the limits for ALL keys, and {loss}. Nothing was \
@@ -134,14 +159,27 @@ fn allow_missing_prefix(
 
 fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (key, query) = written_target(flags)?;
-    let what = if key.is_empty() { "all keys".to_owned() } else { quoted(key) };
-    confirm(console, flags, &format!("Remove the old values of {what} permanently?"))?;
+    let what = if key.is_empty() {
+        "all keys".to_owned()
+    } else {
+        quoted(key)
+    };
+    confirm(
+        console,
+        flags,
+        &format!("Remove the old values of {what} permanently?"),
+    )?;
     let requests = Requests::new(console, flags)?;
     let purged: Written = requests.send("PUT", ("/v1/kv-purge/", key), &query, &Value::Null)?;
     if purged.keys == 0 && query.is_empty() && !key.ends_with('/') {
-        console.line(&format!("{key} has no old values. A prefix needs a trailing slash"));
+        console.line(&format!(
+            "{key} has no old values. A prefix needs a trailing slash"
+        ));
     } else {
-        console.line(&format!("Purged the old values of {}", count(purged.keys, "key")));
+        console.line(&format!(
+            "Purged the old values of {}",
+            count(purged.keys, "key")
+        ));
     }
     datacenters::warn_of_unreached(console, &requests, key);
     Ok(())

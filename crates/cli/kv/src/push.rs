@@ -41,7 +41,10 @@ writes the keys. It exits with 2 if a node does not have the new values.
     $ {program} kv push -percent=10,50,100 -wait app/ ./app
 ",
     flags: &[
-        Flag::bool("all", "Allow -delete with an empty directory, or with the prefix /."),
+        Flag::bool(
+            "all",
+            "Allow -delete with an empty directory, or with the prefix /.",
+        ),
         Flag::bool(
             "all-datacenters",
             "With -wait, also wait for the datacenters that copy the keys.",
@@ -58,7 +61,10 @@ writes the keys. It exits with 2 if a node does not have the new values.
             "Roll out in stages to these percentages of the nodes, such as 10,50,100.",
         ),
         REASON,
-        Flag::bool("spread", "Write one key for each value in a file of a known format."),
+        Flag::bool(
+            "spread",
+            "Write one key for each value in a file of a known format.",
+        ),
         TIMEOUT,
         Flag::text(
             "to",
@@ -83,7 +89,11 @@ left out.
 
     $ {program} kv pull app/ ./app
 ",
-    flags: &[Flag::bool("delete", "Delete the files that have no key."), DRY_RUN, YES],
+    flags: &[
+        Flag::bool("delete", "Delete the files that have no key."),
+        DRY_RUN,
+        YES,
+    ],
     word_rule: WordRule::FlagsAnywhere,
     run: Run::Flags(pull),
     ..Command::FOR_SERVERS
@@ -107,7 +117,10 @@ fn read_keys(
 ) -> Result<(SortedMap<String, KvPair>, u64), Failure> {
     let named = |pair: KvPair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair));
     let (pairs, index) = requests.list(prefix)?;
-    let keys = pairs.into_iter().filter(|pair| !pair.key.ends_with('/')).filter_map(named);
+    let keys = pairs
+        .into_iter()
+        .filter(|pair| !pair.key.ends_with('/'))
+        .filter_map(named);
     Ok((keys.filter(|(name, _)| !is_hidden(name)).collect(), index))
 }
 
@@ -127,36 +140,68 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     left_out(console, "Hidden", hidden);
     let deletes = flags.bool("delete");
     let has_files = !values.is_empty();
-    left_out(console, "Of a session", remove_held(&mut keys, &mut values, deletes));
+    left_out(
+        console,
+        "Of a session",
+        remove_held(&mut keys, &mut values, deletes),
+    );
     let edits = edits(&prefix, &values, &keys, deletes);
     if edits.iter().any(|edit| edit.delete) && !flags.bool("all") {
         refuse_sweeping_delete(&prefix, root, has_files)?;
     }
     let mut query = params(flags, &["reason", "to", "percent", "hold"]);
-    query.extend(params(flags, &["timeout"]).into_iter().filter(|_| is_in_steps));
+    query.extend(
+        params(flags, &["timeout"])
+            .into_iter()
+            .filter(|_| is_in_steps),
+    );
     // Nobody is asked with -yes, so the edits need not travel twice.
-    let tried = if flags.bool("yes") && !flags.bool("dry-run") { &[][..] } else { &edits };
-    if requests.dry_run((PUSH, &prefix), &query, &json!(tried))?.is_some() {
+    let tried = if flags.bool("yes") && !flags.bool("dry-run") {
+        &[][..]
+    } else {
+        &edits
+    };
+    if requests
+        .dry_run((PUSH, &prefix), &query, &json!(tried))?
+        .is_some()
+    {
         query.push(("cas", index.to_string()));
     }
     show_edits(console, &prefix, &edits, &keys);
-    let kept = keys.keys().filter(|name| !values.contains_key(*name)).count();
+    let kept = keys
+        .keys()
+        .filter(|name| !values.contains_key(*name))
+        .count();
     if kept > 0 && !deletes {
-        console.line(&format!("Without a file, and kept without -delete: {}", count(kept, "key")));
+        console.line(&format!(
+            "Without a file, and kept without -delete: {}",
+            count(kept, "key")
+        ));
     }
     let mut pushed = None;
     if edits.is_empty() {
         console.line("No differences");
     } else if !flags.bool("dry-run") {
-        confirm(console, flags, &format!("Write {}?", count(edits.len(), "key")))?;
+        confirm(
+            console,
+            flags,
+            &format!("Write {}?", count(edits.len(), "key")),
+        )?;
         // If nobody has approved a difference, keys that have no file may change at any time.
         let is_blind = flags.bool("yes") && !deletes;
-        let all = || values.keys().map(|name| edit(&prefix, name, &values, &keys)).collect();
+        let all = || {
+            values
+                .keys()
+                .map(|name| edit(&prefix, name, &values, &keys))
+                .collect()
+        };
         let written = send(&requests, &prefix, &edits, query, is_blind.then_some(all))?;
         let keys = count(written.keys, "key");
         if is_in_steps {
             console.line(&format!("Began push {} of {keys} in steps", written.index));
-            console.line(&format!("To stop and undo it: tribune kv steps -stop {prefix}"));
+            console.line(&format!(
+                "To stop and undo it: tribune kv steps -stop {prefix}"
+            ));
             if flags.bool("wait") {
                 steps::follow(console, &requests, &prefix, written.index)?;
                 if flags.bool("all-datacenters") {
@@ -186,7 +231,9 @@ fn remove_held(
 ) -> Vec<String> {
     let held = keys.remove_if(|_, pair| !pair.session.is_empty());
     let differs = |(name, pair): &(String, KvPair)| {
-        values.remove(name).map_or(deletes, |value| value != pair.value.0)
+        values
+            .remove(name)
+            .map_or(deletes, |value| value != pair.value.0)
     };
     held.filter(differs).map(|(_, pair)| pair.key).collect()
 }
@@ -200,7 +247,10 @@ fn show_edits(
     let shown = edits.iter().map(|edit| Difference {
         name: &edit.key,
         before: keys.get(&edit.key[prefix.len()..]).map(Content::of_key),
-        after: (!edit.delete).then_some(Content { value: &edit.value.0, flags: edit.flags }),
+        after: (!edit.delete).then_some(Content {
+            value: &edit.value.0,
+            flags: edit.flags,
+        }),
     });
     difference::show(console, &Vec::from_iter(shown), SHORT);
 }
@@ -208,7 +258,9 @@ fn show_edits(
 /// Refuses a mistake in the flags of the wait, before anything is written.
 fn check_wait(flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("all-datacenters") && !flags.bool("wait") {
-        return Err(failure("-all-datacenters needs -wait: kv_replication decides what is copied"));
+        return Err(failure(
+            "-all-datacenters needs -wait: kv_replication decides what is copied",
+        ));
     }
     applied::timeout(flags).map(drop)
 }
@@ -260,7 +312,9 @@ fn refuse_sweeping_delete(prefix: &str, root: &Path, has_files: bool) -> Result<
         }
         _ => return Ok(()),
     };
-    Err(nothing_written(&escape_message(&format!("{why}. If you mean that, pass -all"))))
+    Err(nothing_written(&escape_message(&format!(
+        "{why}. If you mean that, pass -all"
+    ))))
 }
 
 /// `why` may have several lines, so any names in it must already be escaped.
@@ -278,10 +332,15 @@ fn require_values(
     let mut keys = read_keys(requests, prefix)?.0;
     remove_held(&mut keys, &mut values, deletes);
     let differing = edits(prefix, &values, &keys, deletes);
-    let Some(KeyEdit { key, .. }) = differing.first() else { return Ok(()) };
+    let Some(KeyEdit { key, .. }) = differing.first() else {
+        return Ok(());
+    };
     let why =
         format!("a later write has changed {key:?}, so the nodes no longer match the directory");
-    Err(Failure { code: applied::EXIT_INCOMPLETE, ..failure(why) })
+    Err(Failure {
+        code: applied::EXIT_INCOMPLETE,
+        ..failure(why)
+    })
 }
 
 /// Why the files of a folder cannot become keys.
@@ -290,7 +349,10 @@ enum ValuesError {
     #[error("a push can contain at most 10,000 keys and 16 MiB")]
     TooLarge,
     #[error("{}\n{advice}", errors.join("\n"))]
-    InvalidFiles { errors: Vec<String>, advice: &'static str },
+    InvalidFiles {
+        errors: Vec<String>,
+        advice: &'static str,
+    },
 }
 
 /// The values of a folder by their names.
@@ -300,12 +362,16 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesErro
     for (name, content) in files {
         let found = match formats::Format::of(&name) {
             Some((stem, format)) if flags.bool("spread") => format.spread(stem, &content),
-            Some((_, format)) if checks => {
-                format.check(&content).map(|()| vec![(name.clone(), content.to_vec())])
-            }
+            Some((_, format)) if checks => format
+                .check(&content)
+                .map(|()| vec![(name.clone(), content.to_vec())]),
             _ => Ok(vec![(name.clone(), content.to_vec())]),
         };
-        bytes += found.iter().flatten().map(|(_, value)| value.len()).sum::<usize>();
+        bytes += found
+            .iter()
+            .flatten()
+            .map(|(_, value)| value.len())
+            .sum::<usize>();
         let added = found.and_then(|all| {
             all.into_iter().try_for_each(|(key, value)| {
                 match values.insert(key.clone(), value.into()) {
@@ -315,7 +381,10 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesErro
             })
         });
         if let Err(why) = added {
-            errors.push(escape_message(&format!("{}: {why}", root.join(name).display())));
+            errors.push(escape_message(&format!(
+                "{}: {why}",
+                root.join(name).display()
+            )));
         }
         if values.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
             return Err(ValuesError::TooLarge);
@@ -325,7 +394,11 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesErro
         true => "To push such a file whole, leave out -spread and pass -check=false",
         false => "If your program accepts such a file, pass -check=false",
     };
-    if errors.is_empty() { Ok(values) } else { Err(ValuesError::InvalidFiles { errors, advice }) }
+    if errors.is_empty() {
+        Ok(values)
+    } else {
+        Err(ValuesError::InvalidFiles { errors, advice })
+    }
 }
 
 fn edits(
@@ -337,7 +410,11 @@ fn edits(
     let deleted = keys.keys().filter(|_| deletes);
     let names: SortedSet<&String> = values.keys().chain(deleted).collect();
     let differs = |name: &&String| values.get(*name) != keys.get(*name).map(|pair| &pair.value.0);
-    names.into_iter().filter(differs).map(|name| edit(prefix, name, values, keys)).collect()
+    names
+        .into_iter()
+        .filter(differs)
+        .map(|name| edit(prefix, name, values, keys))
+        .collect()
 }
 
 /// It needs its key to be as it was read.
@@ -362,11 +439,25 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("delete") {
         requests.require_read(&prefix)?;
     }
-    let values: Files = keys.into_iter().map(|(name, pair)| (name, pair.value.0)).collect_map();
+    let values: Files = keys
+        .into_iter()
+        .map(|(name, pair)| (name, pair.value.0))
+        .collect_map();
     tribune_file_sync::folder::check_names(&values).map_err(failure)?;
-    let files = if root.exists() { folder::read(root).map_err(failure)?.0 } else { Files::new() };
-    let old: BTreeSet<String> = files.keys().filter(|_| flags.bool("delete")).cloned().collect();
-    let kept = files.keys().filter(|name| !old.contains(*name)).map(String::as_str);
+    let files = if root.exists() {
+        folder::read(root).map_err(failure)?.0
+    } else {
+        Files::new()
+    };
+    let old: BTreeSet<String> = files
+        .keys()
+        .filter(|_| flags.bool("delete"))
+        .cloned()
+        .collect();
+    let kept = files
+        .keys()
+        .filter(|name| !old.contains(*name))
+        .map(String::as_str);
     tribune_file_sync::folder::check_spellings(root, &values, kept).map_err(failure)?;
     let names: SortedSet<&String> = values.keys().chain(&old).collect();
     let shown = names.into_iter().map(|name| Difference {
@@ -379,9 +470,17 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if shown.is_empty() {
         console.line("No differences");
     } else if !flags.bool("dry-run") {
-        confirm(console, flags, &format!("Write {}?", count(shown.len(), "file")))?;
+        confirm(
+            console,
+            flags,
+            &format!("Write {}?", count(shown.len(), "file")),
+        )?;
         write_files(root, &values, &old).map_err(failure)?;
-        console.line(&format!("Wrote {} in {}", count(shown.len(), "file"), root.display()));
+        console.line(&format!(
+            "Wrote {} in {}",
+            count(shown.len(), "file"),
+            root.display()
+        ));
     }
     Ok(())
 }
@@ -389,7 +488,9 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn write_files(root: &Path, values: &Files, old: &BTreeSet<String>) -> Result<(), FolderError> {
     let mut folder = Folder::open(root, "-pull", Permissions::default())?;
     folder.lock()?;
-    let written = folder.compare(values, old).and_then(|changes| folder.apply(&changes));
+    let written = folder
+        .compare(values, old)
+        .and_then(|changes| folder.apply(&changes));
     folder.finish();
     written
 }

@@ -24,9 +24,18 @@ standard input (-). Without data the value is empty.
     flags: &[
         Flag::bool("acquire", "Take the key's lock for -session."),
         Flag::bool("base64", "Decode the data from base64."),
-        Flag::bool("cas", "Write only if the key's index is still -modify-index."),
-        Flag::uint("flags", "A number to store with the value, for applications."),
-        Flag::uint("modify-index", "The index -cas expects; 0 means that the key is absent."),
+        Flag::bool(
+            "cas",
+            "Write only if the key's index is still -modify-index.",
+        ),
+        Flag::uint(
+            "flags",
+            "A number to store with the value, for applications.",
+        ),
+        Flag::uint(
+            "modify-index",
+            "The index -cas expects; 0 means that the key is absent.",
+        ),
         REASON,
         Flag::bool("release", "Give up the key's lock, held by -session."),
         Flag::text("session", "The session for -acquire and -release."),
@@ -78,14 +87,26 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             )
         }
         Some("acquire") => {
-            let is_acquired =
-                console.wait(with_reason(kv.acquire(exact, value, session), flags), FAILED)?;
-            (is_acquired, "Lock acquired on", "Did not acquire lock".to_owned())
+            let is_acquired = console.wait(
+                with_reason(kv.acquire(exact, value, session), flags),
+                FAILED,
+            )?;
+            (
+                is_acquired,
+                "Lock acquired on",
+                "Did not acquire lock".to_owned(),
+            )
         }
         Some(_) => {
-            let is_released =
-                console.wait(with_reason(kv.release(exact, value, session), flags), FAILED)?;
-            (is_released, "Lock released on", "Did not release lock".to_owned())
+            let is_released = console.wait(
+                with_reason(kv.release(exact, value, session), flags),
+                FAILED,
+            )?;
+            (
+                is_released,
+                "Lock released on",
+                "Did not release lock".to_owned(),
+            )
         }
         None => {
             console.wait(with_reason(kv.put(exact, value), flags), FAILED)?;
@@ -101,7 +122,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// The flag that makes the write conditional, if there is one.
 fn condition(flags: &Parsed) -> Result<Option<&'static str>, Failure> {
-    let mut given = ["cas", "acquire", "release"].into_iter().filter(|name| flags.bool(name));
+    let mut given = ["cas", "acquire", "release"]
+        .into_iter()
+        .filter(|name| flags.bool(name));
     let condition = given.next();
     let has_session = !flags.text_or("session", "").is_empty();
     // Without its flag a condition would have no effect, and the key would be written.

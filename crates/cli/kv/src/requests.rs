@@ -18,10 +18,14 @@ pub(super) const PUSH: &str = "/v1/kv-push/";
 
 pub(super) const ALL: Flag = Flag::bool("all", "Apply it to all keys, in place of a prefix.");
 pub(super) const DRY_RUN: Flag = Flag::bool("dry-run", "Only check it, and show the difference.");
-pub(super) const REASON: Flag =
-    Flag::text("reason", "The reason for the change, recorded in the history.");
-pub(super) const RECURSE: Flag =
-    Flag::bool("recurse", "Treat the key as a prefix, as a trailing slash does.");
+pub(super) const REASON: Flag = Flag::text(
+    "reason",
+    "The reason for the change, recorded in the history.",
+);
+pub(super) const RECURSE: Flag = Flag::bool(
+    "recurse",
+    "Treat the key as a prefix, as a trailing slash does.",
+);
 pub(super) const YES: Flag = Flag::bool("yes", "Do not ask for confirmation.");
 
 pub(super) type Params = Vec<(&'static str, String)>;
@@ -54,7 +58,11 @@ impl Requests {
     fn note_failure(&self, error: &tribune_client::Error) -> Failure {
         self.may_pass.set(error.is_transient());
         let has_no_route = error.status() == Some(404);
-        failure(if has_no_route { EARLIER_VERSION.to_owned() } else { error.to_string() })
+        failure(if has_no_route {
+            EARLIER_VERSION.to_owned()
+        } else {
+            error.to_string()
+        })
     }
 
     /// True if the last error may pass by itself.
@@ -105,15 +113,18 @@ impl Requests {
             answer => return answer.map(Some).map_err(failure),
         }
         match self.newest_push(key)? {
-            Some(RolloutState::Running) => {
-                Err(failure("a staged rollout is in progress: see `tribune kv steps`"))
-            }
+            Some(RolloutState::Running) => Err(failure(
+                "a staged rollout is in progress: see `tribune kv steps`",
+            )),
             _ => Ok(None),
         }
     }
 
     pub fn newest_push(&self, prefix: &str) -> Result<Option<RolloutState>, Failure> {
-        Ok(self.get::<Vec<Rollout>>((PUSH, prefix), &Vec::new())?.first().map(|push| push.state))
+        Ok(self
+            .get::<Vec<Rollout>>((PUSH, prefix), &Vec::new())?
+            .first()
+            .map(|push| push.state))
     }
 
     /// All keys of a prefix with their index; an error if the token may not read some.
@@ -133,7 +144,10 @@ impl Requests {
 
     /// A list of keys does not tell a client without a token that it lacks some. This route does.
     pub fn require_read(&self, prefix: &str) -> Result<(), Failure> {
-        match self.runtime.block_on(raw::get(&self.client, "/v1/agent/kv/", prefix, &[])) {
+        match self
+            .runtime
+            .block_on(raw::get(&self.client, "/v1/agent/kv/", prefix, &[]))
+        {
             Err(error) if error.status() == Some(403) => Err(failure(error)),
             _ => Ok(()),
         }
@@ -146,12 +160,21 @@ impl Requests {
         params: &Params,
         body: &Value,
     ) -> Result<T, Failure> {
-        decode(self.wait(raw::send_with(&self.client, method, path, &borrowed(params), body))?)
+        decode(self.wait(raw::send_with(
+            &self.client,
+            method,
+            path,
+            &borrowed(params),
+            body,
+        ))?)
     }
 
     /// An agent of an earlier version ignores `?history` and so on, and answers something else.
     pub fn require_history(&self) -> Result<(), Failure> {
-        match self.runtime.block_on(raw::get(&self.client, PUSH, "-", &[("stale", "")])) {
+        match self
+            .runtime
+            .block_on(raw::get(&self.client, PUSH, "-", &[("stale", "")]))
+        {
             Err(error) if error.status() == Some(404) => Err(failure(EARLIER_VERSION)),
             _ => Ok(()),
         }
@@ -161,7 +184,10 @@ impl Requests {
 const EARLIER_VERSION: &str = "the agent does not have this feature: it needs a newer Tribune";
 
 fn borrowed(params: &Params) -> Vec<(&'static str, &str)> {
-    params.iter().map(|(name, value)| (*name, value.as_str())).collect()
+    params
+        .iter()
+        .map(|(name, value)| (*name, value.as_str()))
+        .collect()
 }
 
 pub(super) fn decode<T: DeserializeOwned>(answer: Value) -> Result<T, Failure> {
@@ -178,7 +204,10 @@ pub(super) fn failure(why: impl std::fmt::Display) -> Failure {
 
 /// The flags with these names that were given, as parameters.
 pub(super) fn params(flags: &Parsed, names: &[&'static str]) -> Params {
-    names.iter().filter_map(|name| Some((*name, flags.text(name)?.to_owned()))).collect()
+    names
+        .iter()
+        .filter_map(|name| Some((*name, flags.text(name)?.to_owned())))
+        .collect()
 }
 
 /// A write with the reason of its flags.
@@ -187,7 +216,9 @@ pub(super) fn with_reason<T>(write: Write<T>, flags: &Parsed) -> Write<T> {
 }
 
 pub(super) fn with_params<T>(write: Write<T>, params: &Params) -> Write<T> {
-    params.iter().fold(write, |write, (name, value)| write.option(name, value))
+    params
+        .iter()
+        .fold(write, |write, (name, value)| write.option(name, value))
 }
 
 /// The key of a command, with the parameter for a prefix.
@@ -219,7 +250,9 @@ pub(super) fn confirm(
 ) -> Result<(), Failure> {
     match flags.bool("yes") || console.confirm(question) {
         true => Ok(()),
-        false => Err(Failure::text("Nothing was changed. Answer yes, or pass -yes.")),
+        false => Err(Failure::text(
+            "Nothing was changed. Answer yes, or pass -yes.",
+        )),
     }
 }
 
@@ -227,12 +260,17 @@ pub(super) fn confirm(
 pub(super) fn left_out(console: &mut Console, why: &str, names: impl IntoIterator<Item = String>) {
     const LISTED_MAX: usize = 40;
     let names = Vec::from_iter(names);
-    let Some((first, others)) = names.split_first() else { return };
+    let Some((first, others)) = names.split_first() else {
+        return;
+    };
     console.line(&match others.len() {
         0 => format!("{why}, and left out: {first}"),
         more => format!("{why}, and left out: {first} and {more} more"),
     });
-    others.iter().take(LISTED_MAX).for_each(|name| console.line(&format!("    {name}")));
+    others
+        .iter()
+        .take(LISTED_MAX)
+        .for_each(|name| console.line(&format!("    {name}")));
 }
 
 /// A key or prefix for a message. The prefix `/` stands for all keys.

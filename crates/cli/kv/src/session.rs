@@ -28,7 +28,9 @@ fn only_id(flags: &Parsed) -> Result<&str, Failure> {
         [] | [_] => Err(Failure::text("Error! Missing ID argument")),
         more => {
             let count = more.len();
-            Err(Failure::text(format!("Error! Too many arguments (expected 1, got {count})")))
+            Err(Failure::text(format!(
+                "Error! Too many arguments (expected 1, got {count})"
+            )))
         }
     }
 }
@@ -38,7 +40,11 @@ fn existing(session: Option<Session>, id: &str) -> Result<Session, Failure> {
 }
 
 fn details(session: &Session) -> String {
-    let service_checks = session.service_checks.iter().flatten().map(|check| check.id.as_str());
+    let service_checks = session
+        .service_checks
+        .iter()
+        .flatten()
+        .map(|check| check.id.as_str());
     block(&[
         ("ID", session.id.clone()),
         ("Name", session.name.clone()),
@@ -46,8 +52,14 @@ fn details(session: &Session) -> String {
         ("TTL", session.ttl.clone()),
         ("Behavior", session.behavior.clone()),
         ("Lock Delay", session.lock_delay.to_string()),
-        ("Node Checks", session.node_checks.clone().unwrap_or_default().join(", ")),
-        ("Service Checks", service_checks.collect::<Vec<_>>().join(", ")),
+        (
+            "Node Checks",
+            session.node_checks.clone().unwrap_or_default().join(", "),
+        ),
+        (
+            "Service Checks",
+            service_checks.collect::<Vec<_>>().join(", "),
+        ),
         ("Create Index", session.create_index.to_string()),
         ("Modify Index", session.modify_index.to_string()),
     ])
@@ -75,9 +87,18 @@ Creates a session on the agent's node and prints its id.
         Flag::text("name", "A human-readable name."),
         Flag::text("node", "The node, if not the agent's own."),
         Flag::bool("no-checks", "Do not depend on the health of the node."),
-        Flag::list("node-check", "Depend on this check of the node; may be repeated."),
-        Flag::list("service-check", "Depend on this check of a service; may be repeated."),
-        Flag::text("ttl", "Expire it unless it is renewed within this time, from 10s to 24h."),
+        Flag::list(
+            "node-check",
+            "Depend on this check of the node; may be repeated.",
+        ),
+        Flag::list(
+            "service-check",
+            "Depend on this check of a service; may be repeated.",
+        ),
+        Flag::text(
+            "ttl",
+            "Expire it unless it is renewed within this time, from 10s to 24h.",
+        ),
     ],
     run: Run::Flags(create),
     ..Command::FOR_SERVERS
@@ -87,18 +108,28 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let request = request(flags)?;
     let client = console.client(flags)?;
-    let id = console.wait(client.session().create(&request), "Error! Failed creating session")?;
-    show(console, as_json, &SessionCreated { id }, |created| format!("{}\n", created.id));
+    let id = console.wait(
+        client.session().create(&request),
+        "Error! Failed creating session",
+    )?;
+    show(console, as_json, &SessionCreated { id }, |created| {
+        format!("{}\n", created.id)
+    });
     Ok(())
 }
 
 fn request(flags: &Parsed) -> Result<SessionCreate, Failure> {
     let option = |name: &str| flags.text_or(name, "").to_string();
-    let lock_delay = flags.text("lock-delay").map(str::parse::<GoDuration>).transpose();
+    let lock_delay = flags
+        .text("lock-delay")
+        .map(str::parse::<GoDuration>)
+        .transpose();
     let lock_delay =
         lock_delay.map_err(|error| Failure::text(format!("Error! Bad -lock-delay: {error}")))?;
     if lock_delay.is_some_and(|delay| delay.0 > LOCK_DELAY_MAX_NS) {
-        return Err(Failure::text("Error! Bad -lock-delay: it must be at most one minute"));
+        return Err(Failure::text(
+            "Error! Bad -lock-delay: it must be at most one minute",
+        ));
     }
     let node_checks = flags.list("node-check");
     let service_checks = flags.list("service-check");
@@ -107,7 +138,10 @@ fn request(flags: &Parsed) -> Result<SessionCreate, Failure> {
         return Err(Failure::text(text));
     }
     let names_none = node_checks.is_empty() && !flags.bool("no-checks");
-    let check = |id: &String| ServiceCheck { id: id.clone(), ..ServiceCheck::default() };
+    let check = |id: &String| ServiceCheck {
+        id: id.clone(),
+        ..ServiceCheck::default()
+    };
     Ok(SessionCreate {
         node: option("node"),
         name: option("name"),
@@ -142,8 +176,14 @@ fn destroy(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let id = only_id(flags)?;
     let client = console.client(flags)?;
     // The servers accept any id: a typing error must not look like a success.
-    existing(console.wait(client.session().info(id), "Error! Failed reading session")?, id)?;
-    console.wait(client.session().destroy(id), "Error! Failed destroying session")?;
+    existing(
+        console.wait(client.session().info(id), "Error! Failed reading session")?,
+        id,
+    )?;
+    console.wait(
+        client.session().destroy(id),
+        "Error! Failed destroying session",
+    )?;
     console.line(&format!("Success! Destroyed session: {id}"));
     Ok(())
 }
@@ -177,7 +217,10 @@ pub const LIST: Command = Command {
     help: "
 Lists the sessions of the datacenter, or of one node.
 ",
-    flags: &[FORMAT_FLAG, Flag::text("node", "Only sessions of this node.")],
+    flags: &[
+        FORMAT_FLAG,
+        Flag::text("node", "Only sessions of this node."),
+    ],
     run: Run::Flags(list),
     ..Command::FOR_SERVERS
 };
@@ -198,7 +241,13 @@ fn listing(sessions: &[Session]) -> String {
     if sessions.is_empty() {
         return String::new();
     }
-    let or_dash = |text: &str| if text.is_empty() { "-".to_string() } else { text.to_string() };
+    let or_dash = |text: &str| {
+        if text.is_empty() {
+            "-".to_string()
+        } else {
+            text.to_string()
+        }
+    };
     let head = ["ID", "Name", "Node", "TTL", "Behavior", "Lock Delay"];
     let mut rows = vec![head.map(str::to_string).to_vec()];
     rows.extend(sessions.iter().map(|session| {
@@ -263,6 +312,9 @@ mod tests {
         let text = "Error! Bad -lock-delay: time: invalid duration \"abc\"";
         assert_eq!(refused.text.as_deref(), Some(text));
         assert!(created(&["-lock-delay=61s"]).is_err());
-        assert_eq!(created(&["-lock-delay=0s"]).unwrap().lock_delay, Some(LockDelay::default()));
+        assert_eq!(
+            created(&["-lock-delay=0s"]).unwrap().lock_delay,
+            Some(LockDelay::default())
+        );
     }
 }

@@ -28,7 +28,10 @@ carry them out, so they continue without the command that started them.
     flags: &[
         FORMAT_FLAG,
         Flag::bool("stop", "Stop and undo the push of the prefix."),
-        Flag::bool("wait", "Follow the newest push of the prefix until it finishes."),
+        Flag::bool(
+            "wait",
+            "Follow the newest push of the prefix until it finishes.",
+        ),
     ],
     word_rule: WordRule::FlagsAnywhere,
     run: Run::Flags(run),
@@ -46,8 +49,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let all: Vec<Rollout> = requests.get((PUSH, prefix), &Vec::new())?;
     if flags.bool("wait") {
-        let newest =
-            all.first().ok_or_else(|| failure(format!("No staged rollout for: {prefix}")))?;
+        let newest = all
+            .first()
+            .ok_or_else(|| failure(format!("No staged rollout for: {prefix}")))?;
         return follow(console, &requests, &newest.prefix, newest.id);
     }
     output::show(console, as_json, &all, |all| {
@@ -59,12 +63,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 RolloutState::Failed => "failed",
             };
             let step = format!("{} of {}", push.step, push.steps.len() + 1);
-            let texts = [&push.prefix, state, &step, &push.author, &push.reason, &push.error];
-            [push.id.to_string()].into_iter().chain(texts.map(str::to_owned)).collect()
+            let texts = [
+                &push.prefix,
+                state,
+                &step,
+                &push.author,
+                &push.reason,
+                &push.error,
+            ];
+            [push.id.to_string()]
+                .into_iter()
+                .chain(texts.map(str::to_owned))
+                .collect()
         };
         let head =
             ["ID", "Prefix", "State", "Step", "Author", "Reason", "Error"].map(str::to_owned);
-        table(&Vec::from_iter([head.into()].into_iter().chain(all.iter().map(row))))
+        table(&Vec::from_iter(
+            [head.into()].into_iter().chain(all.iter().map(row)),
+        ))
     });
     Ok(())
 }
@@ -121,9 +137,18 @@ fn show_nodes(console: &mut Console, requests: &Requests, push: &Rollout) {
         && let Ok(mut applied) = applied::read(requests, &push.prefix, goal)
     {
         let selected: SortedSet<_> = push.steps.iter().take(push.step).flatten().collect();
-        applied.nodes.retain(|it| push.written > 0 || selected.contains(&&it.node.to_lowercase()));
-        let is_held = applied.nodes.iter().all(|node| node.state == NodeState::Current);
-        let hold = if is_held { ". The health checks come after the hold" } else { "" };
+        applied
+            .nodes
+            .retain(|it| push.written > 0 || selected.contains(&&it.node.to_lowercase()));
+        let is_held = applied
+            .nodes
+            .iter()
+            .all(|node| node.state == NodeState::Current);
+        let hold = if is_held {
+            ". The health checks come after the hold"
+        } else {
+            ""
+        };
         console.live(&(applied::live_table(&applied.nodes) + hold));
     }
 }
@@ -134,10 +159,16 @@ fn end(console: &mut Console, requests: &Requests, push: &Rollout) -> Result<(),
         RolloutState::Failed => "stopped",
         // The servers have checked that nobody replaced the values.
         _ => {
-            let written = Some(Written { index: push.written, keys: 0 });
+            let written = Some(Written {
+                index: push.written,
+                keys: 0,
+            });
             return applied::wait(console, requests, &push.prefix, written, Duration::ZERO);
         }
     };
     let text = format!("The push was {what} at step {}: {}", push.step, push.error);
-    Err(Failure { code: EXIT_INCOMPLETE, ..Failure::text(text) })
+    Err(Failure {
+        code: EXIT_INCOMPLETE,
+        ..Failure::text(text)
+    })
 }

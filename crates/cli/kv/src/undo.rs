@@ -53,11 +53,17 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_prefix = key.ends_with('/') || !of_target.is_empty();
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
-    let past = Past { requests: &requests, key, of_target: &of_target };
+    let past = Past {
+        requests: &requests,
+        key,
+        of_target: &of_target,
+    };
     // Nothing may change after this index, which is before the difference is read.
     let (versions, cas) = past.recent()?;
     if versions.is_empty() && !is_prefix {
-        return Err(failure(format!("No history for: {key}. A prefix needs a trailing slash")));
+        return Err(failure(format!(
+            "No history for: {key}. A prefix needs a trailing slash"
+        )));
     }
     introduce(console, &past, &versions, flags.text("index"))?;
     let of_undo = [of_target.clone(), params(flags, &["index", "reason"])].concat();
@@ -66,13 +72,21 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         && flags.text("index").is_none()
         && requests.newest_push(key)? == Some(RolloutState::Undone)
     {
-        return Err(failure("a staged rollout has already been rolled back: pass -index"));
+        return Err(failure(
+            "a staged rollout has already been rolled back: pass -index",
+        ));
     }
     let mut keys = past.diff(flags.text("index"), Vec::new())?;
     if is_prefix {
         let index = flags.text("index").and_then(|index| index.parse().ok());
-        let index = index.or(versions.first().map(|last| last.index - 1)).unwrap_or(cas);
-        left_out(console, "Without history", without_history(&requests, key, index, &keys)?);
+        let index = index
+            .or(versions.first().map(|last| last.index - 1))
+            .unwrap_or(cas);
+        left_out(
+            console,
+            "Without history",
+            without_history(&requests, key, index, &keys)?,
+        );
     }
     // The servers decide which keys stay as they are.
     if let Some(changes) = tried.map(decode::<Vec<KeyDiff>>).transpose()? {
@@ -88,10 +102,18 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         difference::show(console, &Vec::from_iter(back), SHORT);
     }
     if !keys.is_empty() && !flags.bool("dry-run") {
-        confirm(console, flags, &format!("Write {}?", count(keys.len(), "key")))?;
+        confirm(
+            console,
+            flags,
+            &format!("Write {}?", count(keys.len(), "key")),
+        )?;
         let undo = requests.client.kv().undo(key).option("cas", cas);
         let written = requests.wait(with_params(undo, &of_undo))?;
-        console.line(&format!("Wrote {} at index {}", count(written.keys, "key"), written.index));
+        console.line(&format!(
+            "Wrote {} at index {}",
+            count(written.keys, "key"),
+            written.index
+        ));
         undone = Some(written);
     }
     match flags.bool("wait") && !flags.bool("dry-run") {
@@ -107,21 +129,30 @@ fn introduce(
     versions: &[KeyVersion],
     index: Option<&str>,
 ) -> Result<(), Failure> {
-    let Some(last) = versions.first() else { return Ok(()) };
+    let Some(last) = versions.first() else {
+        return Ok(());
+    };
     if last.time.is_none() {
         let key = past.key;
         return Err(failure(format!(
             "The history has no change of {key}: see `tribune kv limits`"
         )));
     }
-    let reason =
-        if last.reason.is_empty() { String::new() } else { format!(": {:?}", last.reason) };
+    let reason = if last.reason.is_empty() {
+        String::new()
+    } else {
+        format!(": {:?}", last.reason)
+    };
     console.line(&format!(
         "The last change is at index {}, by {}{reason}",
         last.index,
         author(last)
     ));
-    let undo_note = if index.is_none() { past.undo_note(versions) } else { None };
+    let undo_note = if index.is_none() {
+        past.undo_note(versions)
+    } else {
+        None
+    };
     for line in undo_note.iter().flat_map(|note| note.lines()) {
         console.line(line);
     }
@@ -139,9 +170,15 @@ fn without_history(
     index: u64,
     differences: &[KeyDiff],
 ) -> Result<BTreeSet<String>, Failure> {
-    let written = requests.list(prefix)?.0.into_iter().filter(|pair| pair.modify_index > index);
+    let written = requests
+        .list(prefix)?
+        .0
+        .into_iter()
+        .filter(|pair| pair.modify_index > index);
     let mut keys = BTreeSet::from_iter(written.map(|pair| pair.key));
-    differences.iter().for_each(|known| _ = keys.remove(&known.key));
+    differences
+        .iter()
+        .for_each(|known| _ = keys.remove(&known.key));
     if !keys.is_empty() {
         let earlier = requests.wait(requests.client.kv().list(prefix).option("at", index))?;
         earlier.iter().for_each(|known| _ = keys.remove(&known.key));

@@ -38,27 +38,51 @@ kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
     $ {program} watch -feed service:web kv:web/
 ",
     flags: &[
-        Flag::bool("feed", "Follow the feed of the topics that the arguments name."),
-        Flag::text("filter", "Only rows for which this filter expression is true."),
-        Flag::text("from", "The ID of an event, an index or now: where -feed begins."),
+        Flag::bool(
+            "feed",
+            "Follow the feed of the topics that the arguments name.",
+        ),
+        Flag::text(
+            "filter",
+            "Only rows for which this filter expression is true.",
+        ),
+        Flag::text(
+            "from",
+            "The ID of an event, an index or now: where -feed begins.",
+        ),
         Flag::text("key", "The key, for -type=key."),
         Flag::text(
             "name",
             "The prepared query for -type=query, or only this event for -type=event.",
         ),
-        Flag::text("passingonly", "true for instances that pass, for -type=service."),
+        Flag::text(
+            "passingonly",
+            "true for instances that pass, for -type=service.",
+        ),
         Flag::text("prefix", "The key prefix, for -type=keyprefix."),
         Flag::text("service", "The service, for -type=service and checks."),
-        Flag::text("service-id", "The id on this agent, for -type=agent_service."),
-        Flag::bool("shell", "Run the program in a shell, $SHELL or /bin/sh; the default."),
-        Flag::text("state", "passing, warning, critical or any, for -type=checks."),
+        Flag::text(
+            "service-id",
+            "The id on this agent, for -type=agent_service.",
+        ),
+        Flag::bool(
+            "shell",
+            "Run the program in a shell, $SHELL or /bin/sh; the default.",
+        ),
+        Flag::text(
+            "state",
+            "passing, warning, critical or any, for -type=checks.",
+        ),
         Flag::list("tag", "A tag that instances must have; may be repeated."),
         Flag::text(
             "type",
             "What to watch: key, keyprefix, services, nodes, service, checks, event, query, \
              agent_service, connect_roots or connect_leaf.",
         ),
-        Flag::text("values", "new, both or hash: which values a -feed event includes."),
+        Flag::text(
+            "values",
+            "new, both or hash: which values a -feed event includes.",
+        ),
     ],
     word_rule: WordRule::Program,
     run: Run::Flags(run),
@@ -70,15 +94,21 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("feed") {
         return run_feed(console, flags);
     }
-    if let Some(flag) = ["from", "values"].iter().find(|flag| flags.text(flag).is_some()) {
+    if let Some(flag) = ["from", "values"]
+        .iter()
+        .find(|flag| flags.text(flag).is_some())
+    {
         return Err(Failure::text(format!("-{flag} needs -feed")));
     }
     let plan = plan(flags)?;
     let client = console.client(flags)?;
     // An agent that is not there is an error now; the watch retries after later errors.
     let is_for_all = flags.text("datacenter") == Some(ALL_DATACENTERS);
-    let first =
-        if is_for_all { console.client(&flags.without("datacenter"))? } else { client.clone() };
+    let first = if is_for_all {
+        console.client(&flags.without("datacenter"))?
+    } else {
+        client.clone()
+    };
     console.wait(first.status().leader(), "Error querying Consul agent")?;
     let runner = Runner::new(plan);
     match program(console, flags) {
@@ -89,11 +119,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &flags.clone().with_later_flags(&COMMAND.all_flags());
-    let flags = flags.as_ref().map_err(|error| Failure::with_usage(error.to_string()))?;
-    let others =
-        ["type", "key", "prefix", "service", "service-id", "state", "name", "passingonly", "tag"];
+    let flags = flags
+        .as_ref()
+        .map_err(|error| Failure::with_usage(error.to_string()))?;
+    let others = [
+        "type",
+        "key",
+        "prefix",
+        "service",
+        "service-id",
+        "state",
+        "name",
+        "passingonly",
+        "tag",
+    ];
     if flags.words.is_empty() || others.iter().any(|flag| flags.text(flag).is_some()) {
-        return Err(Failure::text("-feed takes topics and no -type, such as: -feed service:web"));
+        return Err(Failure::text(
+            "-feed takes topics and no -type, such as: -feed service:web",
+        ));
     }
     let mut feed =
         Feed::new(&console.client(flags)?, &flags.words).after(flags.text_or("from", ""));
@@ -125,7 +168,9 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
 
 fn plan(flags: &Parsed) -> Result<WatchPlan, Failure> {
     let mut parameters = Map::new();
-    for flag in ["type", "key", "prefix", "service", "state", "name", "filter"] {
+    for flag in [
+        "type", "key", "prefix", "service", "state", "name", "filter",
+    ] {
         if let Some(text) = flags.given(flag) {
             parameters.insert(flag.to_owned(), text.into());
         }
@@ -163,7 +208,10 @@ fn program(console: &Console, flags: &Parsed) -> Option<Exec> {
         }
         false => words.clone(),
     };
-    (!words.is_empty()).then_some(Exec { args, timeout: Exec::TIMEOUT })
+    (!words.is_empty()).then_some(Exec {
+        args,
+        timeout: Exec::TIMEOUT,
+    })
 }
 
 async fn show_once(
@@ -227,15 +275,22 @@ fn how_ended(status: ExitStatus) -> String {
         (Some(code), _) => format!("exit status {code}"),
         (None, Some(signal)) => {
             let known = SIGNALS.iter().find(|(number, _)| *number == signal);
-            known.map_or(format!("signal {signal}"), |(_, name)| format!("signal: {name}"))
+            known.map_or(format!("signal {signal}"), |(_, name)| {
+                format!("signal: {name}")
+            })
         }
         (None, None) => status.to_string(),
     }
 }
 
 /// The usual signals as Go names them.
-const SIGNALS: [(i32, &str); 5] =
-    [(1, "hangup"), (2, "interrupt"), (6, "aborted"), (9, "killed"), (15, "terminated")];
+const SIGNALS: [(i32, &str); 5] = [
+    (1, "hangup"),
+    (2, "interrupt"),
+    (6, "aborted"),
+    (9, "killed"),
+    (15, "terminated"),
+];
 
 const SHELL_DEFAULT: &str = "/bin/sh";
 

@@ -62,10 +62,16 @@ impl Handler {
     fn start(mut command: Command) -> io::Result<Handler> {
         command.stdin(Stdio::piped());
         if has_controlling_terminal() {
-            return Ok(Handler { child: command.spawn()?, processes: None });
+            return Ok(Handler {
+                child: command.spawn()?,
+                processes: None,
+            });
         }
         let (child, processes) = Processes::spawn(&mut command, false)?;
-        Ok(Handler { child, processes: Some(processes) })
+        Ok(Handler {
+            child,
+            processes: Some(processes),
+        })
     }
 
     async fn supervise(&mut self, signals: &mut Signals) -> io::Result<HandlerEnd> {
@@ -97,7 +103,11 @@ impl Handler {
         if io::stdin().is_terminal() && [Signal::INT, Signal::QUIT].contains(&signal) {
             return;
         }
-        if let Some(id) = self.child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+        if let Some(id) = self
+            .child
+            .id()
+            .and_then(|id| Pid::from_raw(id.cast_signed()))
+        {
             // The program may have just exited.
             let _ = kill_process(id, signal);
         }

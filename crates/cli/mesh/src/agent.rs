@@ -35,7 +35,10 @@ impl RequestError {
 /// The path of each request is its route, and then its name.
 impl Agent {
     pub fn new(console: &mut Console, flags: &Parsed) -> Result<Agent, Failure> {
-        Ok(Agent { client: console.client(flags)?, runtime: runtime()? })
+        Ok(Agent {
+            client: console.client(flags)?,
+            runtime: runtime()?,
+        })
     }
 
     pub fn get<T: DeserializeOwned>(
@@ -48,7 +51,9 @@ impl Agent {
     }
 
     pub fn read(&self, route: &str, name: &str, params: Params<'_>) -> Result<Value, RequestError> {
-        Ok(self.runtime.block_on(raw::get(&self.client, route, name, params))?)
+        Ok(self
+            .runtime
+            .block_on(raw::get(&self.client, route, name, params))?)
     }
 
     /// None if it does not exist.
@@ -88,7 +93,8 @@ impl Agent {
         body: &Value,
     ) -> Result<bool, RequestError> {
         let response =
-            self.runtime.block_on(raw::send_with(&self.client, method, path, params, body))?;
+            self.runtime
+                .block_on(raw::send_with(&self.client, method, path, params, body))?;
         Ok(response.as_bool().unwrap_or(true))
     }
 }

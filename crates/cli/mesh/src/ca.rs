@@ -9,8 +9,11 @@ use super::{Agent, read_text};
 
 const ROUTE: &str = "/v1/connect/ca/configuration";
 
-pub const COMMAND: Command =
-    Command { name: "connect ca", synopsis: "Manages the built-in CA", ..Command::PARENT };
+pub const COMMAND: Command = Command {
+    name: "connect ca",
+    synopsis: "Manages the built-in CA",
+    ..Command::PARENT
+};
 
 pub const GET: Command = Command {
     name: "connect ca get-config",
@@ -31,7 +34,10 @@ new PrivateKey rotates the root, without interrupting traffic.
 ",
     flags: &[
         Flag::text("config-file", "The configuration as JSON."),
-        Flag::bool("force-without-cross-signing", "Not needed: the CA cross-signs if it can."),
+        Flag::bool(
+            "force-without-cross-signing",
+            "Not needed: the CA cross-signs if it can.",
+        ),
     ],
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(set),

@@ -15,7 +15,10 @@ const ROUTE: &str = "/v1/config/";
 const KIND: Flag = Flag::text("kind", "The kind of entry, such as service-defaults.");
 const NAME: Flag = Flag::text("name", "The name of the entry.");
 const CAS: Flag = Flag::bool("cas", "Only if the entry still has -modify-index.");
-const INDEX: Flag = Flag::uint("modify-index", "The ModifyIndex for -cas; 0 for a new entry.");
+const INDEX: Flag = Flag::uint(
+    "modify-index",
+    "The ModifyIndex for -cas; 0 for a new entry.",
+);
 
 pub const COMMAND: Command = Command {
     name: "config",
@@ -50,7 +53,13 @@ pub const READ: Command = Command {
 pub const LIST: Command = Command {
     name: "config list",
     synopsis: "Lists the configuration entries of a kind",
-    flags: &[Flag::text("filter", "Only the service-defaults for which this is true."), KIND],
+    flags: &[
+        Flag::text(
+            "filter",
+            "Only the service-defaults for which this is true.",
+        ),
+        KIND,
+    ],
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(list),
     ..Command::FOR_SERVERS
@@ -61,7 +70,10 @@ pub const DELETE: Command = Command {
     synopsis: "Deletes a configuration entry",
     flags: &[
         CAS,
-        Flag::text("filename", "A file with the entry, in place of -kind and -name."),
+        Flag::text(
+            "filename",
+            "A file with the entry, in place of -kind and -name.",
+        ),
         KIND,
         INDEX,
         NAME,
@@ -88,8 +100,12 @@ fn write(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     console.line(&format!("Config entry written: {name}"));
     let list = |kind| agent.get::<Vec<Opaque>>(ROUTE, kind, &[]).ok();
-    let listed = warnings::related_kind(&entry).and_then(list).unwrap_or_default();
-    let related = listed.iter().filter_map(|Opaque(json)| Entry::decode(json).ok());
+    let listed = warnings::related_kind(&entry)
+        .and_then(list)
+        .unwrap_or_default();
+    let related = listed
+        .iter()
+        .filter_map(|Opaque(json)| Entry::decode(json).ok());
     let hidden = warnings::of_hidden_protocols(&entry, related);
     for why in warnings::for_writer(&entry).into_iter().chain(hidden) {
         console.error(&format!("Warning: {why}"));
@@ -100,10 +116,16 @@ fn write(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn load(console: &mut Console, path: &str) -> Result<Entry, Failure> {
     const UNDECODABLE: &str = "Failed to decode config entry input";
     let text = read_text(console, path).map_err(failed("Failed to load data"))?;
-    let parsed =
-        if text.trim_start().starts_with('{') { json::parse(&text) } else { hcl::parse(&text) };
+    let parsed = if text.trim_start().starts_with('{') {
+        json::parse(&text)
+    } else {
+        hcl::parse(&text)
+    };
     let parsed = parsed.map_err(|why| {
-        format!("{UNDECODABLE}: At {}:{}: {}", why.position.line, why.position.column, why.message)
+        format!(
+            "{UNDECODABLE}: At {}:{}: {}",
+            why.position.line, why.position.column, why.message
+        )
     });
     Entry::decode(&parsed.map_err(failed(UNDECODABLE))?.to_json_with_blocks())
         .map_err(with_escaped_fields)
@@ -129,7 +151,9 @@ fn cas(flags: &Parsed) -> Result<Option<String>, Failure> {
 }
 
 fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
-    flags.given(name).ok_or_else(|| Failure::text(format!("Must specify the -{name} parameter")))
+    flags
+        .given(name)
+        .ok_or_else(|| Failure::text(format!("Must specify the -{name} parameter")))
 }
 
 fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -138,8 +162,9 @@ fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let what = format!("Error reading config entry {name}");
     Entry::empty(kind).map_err(failed(&what))?;
     // It is shown as it is stored, also with the fields of a later version.
-    let mut found: serde_json::Map<String, serde_json::Value> =
-        Agent::new(console, flags)?.get(ROUTE, &name, &[]).map_err(failed(&what))?;
+    let mut found: serde_json::Map<String, serde_json::Value> = Agent::new(console, flags)?
+        .get(ROUTE, &name, &[])
+        .map_err(failed(&what))?;
     found.retain(|key, value| key != "Hash" && value != "");
     console.print(&(indented(&found, "    ")? + "\n"));
     Ok(())
@@ -156,9 +181,9 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let kind = required(flags, "kind")?;
     let params = [("filter", flags.text_or("filter", ""))];
     let found = Agent::new(console, flags)?.get::<Vec<Listed>>(ROUTE, kind, &params);
-    for entry in
-        found.map_err(failed(&format!("Error listing config entries for kind {kind:?}")))?
-    {
+    for entry in found.map_err(failed(&format!(
+        "Error listing config entries for kind {kind:?}"
+    )))? {
         console.line(entry.name.as_deref().unwrap_or(kind));
     }
     Ok(())
@@ -176,7 +201,9 @@ fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let index = cas(flags)?;
     if index.as_deref() == Some("0") {
-        return Err(Failure::text("Must specify a -modify-index greater than 0 with -cas"));
+        return Err(Failure::text(
+            "Must specify a -modify-index greater than 0 with -cas",
+        ));
     }
     let params = index.as_deref().map(|index| ("cas", index));
     let done = Agent::new(console, flags)?.write("DELETE", (ROUTE, &name), params.as_slice(), &());

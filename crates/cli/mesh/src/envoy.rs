@@ -31,10 +31,22 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
     $ {program} connect envoy -gateway=ingress -service=edge -register
 ",
     flags: &[
-        Flag::text("address", "With -register: the gateway's address and port; :8443 by default."),
-        Flag::text("admin-access-log-path", "The file for the access log of the admin port."),
-        Flag::text("admin-bind", "Envoy's admin address; localhost:19000 by default."),
-        Flag::list("bind-address", "With -register: NAME=ADDRESS:PORT, where the gateway listens."),
+        Flag::text(
+            "address",
+            "With -register: the gateway's address and port; :8443 by default.",
+        ),
+        Flag::text(
+            "admin-access-log-path",
+            "The file for the access log of the admin port.",
+        ),
+        Flag::text(
+            "admin-bind",
+            "Envoy's admin address; localhost:19000 by default.",
+        ),
+        Flag::list(
+            "bind-address",
+            "With -register: NAME=ADDRESS:PORT, where the gateway listens.",
+        ),
         Flag::bool("bootstrap", "Print the bootstrap instead of running Envoy."),
         Flag::text(
             "deregister-after-critical",
@@ -42,8 +54,14 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
         ),
         Flag::bool("enable-config-gen-logging", IGNORED),
         Flag::text("envoy-binary", "The program to run; envoy by default."),
-        Flag::text("envoy-ready-bind-address", "The address at which to serve /ready."),
-        Flag::port("envoy-ready-bind-port", "The port at which to serve /ready."),
+        Flag::text(
+            "envoy-ready-bind-address",
+            "The address at which to serve /ready.",
+        ),
+        Flag::port(
+            "envoy-ready-bind-port",
+            "The port at which to serve /ready.",
+        ),
         Flag::text("envoy-version", IGNORED),
         Flag::text("gateway", "ingress or terminating: run a gateway."),
         link::ADDRESS,
@@ -52,15 +70,36 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
         link::CLIENT_CERT,
         link::CLIENT_KEY,
         Flag::bool("ignore-envoy-compatibility", IGNORED),
-        Flag::bool("no-central-config", "Leave the proxy's envoy_* settings out of the bootstrap."),
-        Flag::bool("omit-deprecated-tags", "Leave out the older labels, such as consul.service."),
-        Flag::text("prometheus-backend-port", "A local port that serves the metrics instead."),
-        Flag::text("prometheus-scrape-path", "The path of the metrics; /metrics by default."),
-        Flag::text("proxy-id", "The ID of the proxy's registration. Also CONNECT_PROXY_ID."),
+        Flag::bool(
+            "no-central-config",
+            "Leave the proxy's envoy_* settings out of the bootstrap.",
+        ),
+        Flag::bool(
+            "omit-deprecated-tags",
+            "Leave out the older labels, such as consul.service.",
+        ),
+        Flag::text(
+            "prometheus-backend-port",
+            "A local port that serves the metrics instead.",
+        ),
+        Flag::text(
+            "prometheus-scrape-path",
+            "The path of the metrics; /metrics by default.",
+        ),
+        Flag::text(
+            "proxy-id",
+            "The ID of the proxy's registration. Also CONNECT_PROXY_ID.",
+        ),
         Flag::bool("register", "Register the gateway first."),
         Flag::text("service", "The name of the gateway; its kind by default."),
-        Flag::text("sidecar-for", "The ID of the sidecar's service. Also CONNECT_SIDECAR_FOR."),
-        Flag::text("wan-address", "With -register: the address for other datacenters."),
+        Flag::text(
+            "sidecar-for",
+            "The ID of the sidecar's service. Also CONNECT_SIDECAR_FOR.",
+        ),
+        Flag::text(
+            "wan-address",
+            "With -register: the address for other datacenters.",
+        ),
     ],
     word_rule: WordRule::Program,
     run: Run::Flags(run),
@@ -81,16 +120,24 @@ struct DatacenterField {
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    if flags.words.first().is_some_and(|word| !word.starts_with('-')) {
+    if flags
+        .words
+        .first()
+        .is_some_and(|word| !word.starts_with('-'))
+    {
         flags.no_words()?;
     }
     let agent = Agent::new(console, flags)?;
     let link = link::find(console, &agent, flags)?;
     let id = identify(console, &agent, flags)?;
-    let LocalService { service, datacenter } =
-        read_service(&agent, &id).map_err(failed("Error reading the proxy's registration"))?;
+    let LocalService {
+        service,
+        datacenter,
+    } = read_service(&agent, &id).map_err(failed("Error reading the proxy's registration"))?;
     let mut proxy = Registration::try_from(service.clone()).map_err(|_| match &*service.kind {
-        "" => Failure::text(format!("{id:?} is not a proxy: use -sidecar-for for its sidecar")),
+        "" => Failure::text(format!(
+            "{id:?} is not a proxy: use -sidecar-for for its sidecar"
+        )),
         kind => registration::unknown_gateway(kind.trim_end_matches("-gateway")),
     })?;
     if flags.bool("no-central-config") {
@@ -130,10 +177,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// Decodes the response twice, because `#[serde(flatten)]` would compile a second decoder for
 /// every type in a service.
 fn read_service(agent: &Agent, id: &str) -> Result<LocalService, RequestError> {
-    let response = agent.read("/v1/agent/service/", id, &[registration::CURRENT_PERMISSIONS])?;
+    let response = agent.read(
+        "/v1/agent/service/",
+        id,
+        &[registration::CURRENT_PERMISSIONS],
+    )?;
     let service: NodeService = decode::answer(&response)?;
     let DatacenterField { datacenter } = decode::answer(&response)?;
-    Ok(LocalService { service, datacenter })
+    Ok(LocalService {
+        service,
+        datacenter,
+    })
 }
 
 /// The id of the proxy's registration.
@@ -147,17 +201,22 @@ fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<String, 
         (_, None) if flags.bool("register") => Err(Failure::text("-register needs -gateway")),
         ([id, None], Some(kind)) if flags.bool("register") => {
             let service = registration::of_envoy_gateway(kind, id.as_deref(), flags)?;
-            agent.register(&service).map_err(failed("Error registering the gateway"))?;
+            agent
+                .register(&service)
+                .map_err(failed("Error registering the gateway"))?;
             Ok(service.id)
         }
         ([Some(id), None], _) => Ok(id),
         ([None, Some(id)], None) => find_proxy(agent, Wanted::SidecarOf(&id)),
         ([None, None], Some(kind)) => {
-            let wanted =
-                flags.given("service").map_or(Wanted::GatewayOfKind(kind), Wanted::GatewayNamed);
+            let wanted = flags
+                .given("service")
+                .map_or(Wanted::GatewayOfKind(kind), Wanted::GatewayNamed);
             find_proxy(agent, wanted)
         }
-        _ => Err(Failure::with_usage("Give one of -sidecar-for, -proxy-id and -gateway")),
+        _ => Err(Failure::with_usage(
+            "Give one of -sidecar-for, -proxy-id and -gateway",
+        )),
     }
 }
 
@@ -180,7 +239,10 @@ fn become_envoy(
         "--hot-restart-version",
         "--parent-shutdown-time-s",
     ];
-    if !arguments.iter().any(|word| names.iter().any(|name| word.starts_with(name))) {
+    if !arguments
+        .iter()
+        .any(|word| names.iter().any(|name| word.starts_with(name)))
+    {
         envoy.arg(names[0]);
     }
     Err(envoy.args(arguments).exec())

@@ -52,32 +52,60 @@ pub const LIST: Command = Command {
 };
 
 fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
-    flags.given(name).ok_or_else(|| Failure::text(format!("Missing the required -{name} flag")))
+    flags
+        .given(name)
+        .ok_or_else(|| Failure::text(format!("Missing the required -{name} flag")))
 }
 
 fn expose(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (gateway, service) = (required(flags, "ingress-gateway")?, required(flags, "service")?);
+    let (gateway, service) = (
+        required(flags, "ingress-gateway")?,
+        required(flags, "service")?,
+    );
     required(flags, "port")?;
     let port = flags.uint("port").unwrap_or_default().cast_signed();
     let agent = Agent::new(console, flags)?;
     change(&agent, gateway, |entry: &mut IngressGateway| {
         entry.name = gateway.to_owned();
-        let new = IngressListener { port, ..IngressListener::default() };
-        let listener = item(entry.listeners.to_mut(), new, |listener| listener.port == port);
+        let new = IngressListener {
+            port,
+            ..IngressListener::default()
+        };
+        let listener = item(entry.listeners.to_mut(), new, |listener| {
+            listener.port == port
+        });
         listener.protocol = Keyword::parse(flags.text_or("protocol", "tcp"));
-        let new = IngressService { name: service.to_owned(), ..IngressService::default() };
-        item(listener.services.to_mut(), new, |listed| listed.name == service).hosts =
-            flags.list("host").to_vec().into();
+        let new = IngressService {
+            name: service.to_owned(),
+            ..IngressService::default()
+        };
+        item(listener.services.to_mut(), new, |listed| {
+            listed.name == service
+        })
+        .hosts = flags.list("host").to_vec().into();
     })?;
-    console.line(&format!("Added {service:?} to the ingress gateway {gateway:?}"));
+    console.line(&format!(
+        "Added {service:?} to the ingress gateway {gateway:?}"
+    ));
     let pair = [("source", gateway), ("destination", service)];
     let what = "Error creating the intention";
-    if agent.find::<Lenient<ApiIntention>>(EXACT, "", &pair).map_err(failed(what))?.is_some() {
-        console.line(&format!("Kept the existing intention {gateway} => {service}"));
+    if agent
+        .find::<Lenient<ApiIntention>>(EXACT, "", &pair)
+        .map_err(failed(what))?
+        .is_some()
+    {
+        console.line(&format!(
+            "Kept the existing intention {gateway} => {service}"
+        ));
         return Ok(());
     }
-    let intention = ApiIntention { action: Action::Allow.into(), ..ApiIntention::default() };
-    agent.write("PUT", (EXACT, ""), &pair, &intention).map_err(failed(what))?;
+    let intention = ApiIntention {
+        action: Action::Allow.into(),
+        ..ApiIntention::default()
+    };
+    agent
+        .write("PUT", (EXACT, ""), &pair, &intention)
+        .map_err(failed(what))?;
     console.line(&format!("Created: {gateway} => {service} (allow)"));
     Ok(())
 }
@@ -87,16 +115,30 @@ fn export(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let peers = flags.given("consumer-peers").ok_or_else(|| {
         Failure::text("Missing the required -consumer-peers or -consumer-partitions flag")
     })?;
-    change(&Agent::new(console, flags)?, "default", |entry: &mut ExportedServices| {
-        entry.name = "default".to_owned();
-        let new = ExportedService { name: name.to_owned(), ..ExportedService::default() };
-        let service = item(&mut entry.services, new, |service| service.name == name);
-        for peer in peers.split(',') {
-            let new = Consumer { peer: peer.to_owned(), ..Consumer::default() };
-            item(&mut service.consumers, new, |consumer| consumer.peer == peer);
-        }
-    })?;
-    console.line(&format!("Successfully exported service {name:?} to cluster peers {peers:?}"));
+    change(
+        &Agent::new(console, flags)?,
+        "default",
+        |entry: &mut ExportedServices| {
+            entry.name = "default".to_owned();
+            let new = ExportedService {
+                name: name.to_owned(),
+                ..ExportedService::default()
+            };
+            let service = item(&mut entry.services, new, |service| service.name == name);
+            for peer in peers.split(',') {
+                let new = Consumer {
+                    peer: peer.to_owned(),
+                    ..Consumer::default()
+                };
+                item(&mut service.consumers, new, |consumer| {
+                    consumer.peer == peer
+                });
+            }
+        },
+    )?;
+    console.line(&format!(
+        "Successfully exported service {name:?} to cluster peers {peers:?}"
+    ));
     if !console.is_consul() {
         console.error("Warning: this has no effect: Tribune has no cluster peering");
     }
@@ -138,12 +180,17 @@ where
 {
     let path = format!("{}/{name}", T::KIND);
     let what = &format!("Error changing config entry {path}");
-    let stored: Stored =
-        agent.find("/v1/config/", &path, &[]).map_err(failed(what))?.unwrap_or_default();
+    let stored: Stored = agent
+        .find("/v1/config/", &path, &[])
+        .map_err(failed(what))?
+        .unwrap_or_default();
     let mut entry = T::deserialize(stored.fields.0).map_err(failed(what))?;
     edit(&mut entry);
     let params = [("cas", &*stored.modify_index.to_string())];
-    if agent.write("PUT", ("/v1/config", ""), &params, &entry).map_err(failed(what))? {
+    if agent
+        .write("PUT", ("/v1/config", ""), &params, &entry)
+        .map_err(failed(what))?
+    {
         Ok(())
     } else {
         Err(failed(what)("it was changed at the same time: try again"))

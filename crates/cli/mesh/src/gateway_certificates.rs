@@ -23,12 +23,18 @@ impl GatewayCertificates {
         if certificates.len() != keys.len() {
             return Err(Failure::text("Give one -key-file for each -cert-file"));
         }
-        let pairs = certificates.iter().zip(keys).map(|(certificate, key)| FilePair {
-            cert_file: certificate.into(),
-            key_file: key.into(),
-        });
+        let pairs = certificates
+            .iter()
+            .zip(keys)
+            .map(|(certificate, key)| FilePair {
+                cert_file: certificate.into(),
+                key_file: key.into(),
+            });
         let directory = flags.given("certificate-dir").map(PathBuf::from);
-        let files = Files { pairs: pairs.collect(), directory };
+        let files = Files {
+            pairs: pairs.collect(),
+            directory,
+        };
         if files == Files::default() {
             return Ok(None);
         }
@@ -43,7 +49,13 @@ impl GatewayCertificates {
     pub fn start(self, client: &Client, id: &str) -> (PublicTls, FileReporter) {
         let GatewayCertificates { store, tls } = self;
         tokio::spawn(boxed(warn_of_store(store.clone(), INGRESS_GATEWAY)));
-        let (cluster, owner) = (Cluster::of_client(client.clone()), format!("the gateway {id}"));
-        (tls, FileReporter::start(cluster, owner, move || CertificateFile::of_store(&store)))
+        let (cluster, owner) = (
+            Cluster::of_client(client.clone()),
+            format!("the gateway {id}"),
+        );
+        (
+            tls,
+            FileReporter::start(cluster, owner, move || CertificateFile::of_store(&store)),
+        )
     }
 }

@@ -15,8 +15,10 @@ use super::{Agent, read_text};
 const ALL: &str = "/v1/connect/intentions";
 const BY_ID: &str = "/v1/connect/intentions/";
 pub(super) const EXACT: &str = "/v1/connect/intentions/exact";
-const OF_PAIR: Command =
-    Command { arguments: "[options] SOURCE DESTINATION", ..Command::FOR_SERVERS };
+const OF_PAIR: Command = Command {
+    arguments: "[options] SOURCE DESTINATION",
+    ..Command::FOR_SERVERS
+};
 
 pub const COMMAND: Command = Command {
     name: "intention",
@@ -37,7 +39,10 @@ service. A deny also closes open connections.
     flags: &[
         Flag::bool("allow", "Allow the calls. This is the default."),
         Flag::bool("deny", "Deny the calls."),
-        Flag::bool("file", "The arguments are files, each with one intention as JSON."),
+        Flag::bool(
+            "file",
+            "The arguments are files, each with one intention as JSON.",
+        ),
         Flag::map("meta", "Metadata as key=value; may be repeated."),
         Flag::bool("replace", "Replace the intention if it exists."),
     ],
@@ -52,8 +57,13 @@ pub const CHECK: Command = Command {
     // The exit code 1 means that the connection is denied.
     bad_flags_code: 2,
     run: Run::Flags(|console, flags| {
-        check(console, flags)
-            .map_err(|why| if why.text.is_some() { Failure { code: 2, ..why } } else { why })
+        check(console, flags).map_err(|why| {
+            if why.text.is_some() {
+                Failure { code: 2, ..why }
+            } else {
+                why
+            }
+        })
     }),
     ..OF_PAIR
 };
@@ -85,7 +95,10 @@ pub const MATCH: Command = Command {
     synopsis: "Lists the intentions that apply to a service",
     arguments: "[options] SERVICE",
     flags: &[
-        Flag::bool("destination", "Match it as the destination. This is the default."),
+        Flag::bool(
+            "destination",
+            "Match it as the destination. This is the default.",
+        ),
         Flag::bool("source", "Match it as the source."),
     ],
     run: Run::Flags(matches),
@@ -101,15 +114,21 @@ pub(crate) struct Checked {
 
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("allow") && flags.bool("deny") {
-        return Err(Failure::text("Only one of -allow or -deny may be specified."));
+        return Err(Failure::text(
+            "Only one of -allow or -deny may be specified.",
+        ));
     }
     let all = described(console, flags)?;
     let agent = Agent::new(console, flags)?;
     for new in &all {
-        let pair = [("source", &*new.source_name), ("destination", &new.destination_name)];
+        let pair = [
+            ("source", &*new.source_name),
+            ("destination", &new.destination_name),
+        ];
         let what = format!("Error creating intention {:?}", new.label());
-        let old =
-            flags.bool("replace").then(|| agent.find::<Lenient<ApiIntention>>(EXACT, "", &pair));
+        let old = flags
+            .bool("replace")
+            .then(|| agent.find::<Lenient<ApiIntention>>(EXACT, "", &pair));
         let old = old.transpose().map_err(failed(&what))?.flatten();
         let done = match &old {
             None => agent.write("POST", (ALL, ""), &[], new),
@@ -145,22 +164,32 @@ fn described(console: &mut Console, flags: &Parsed) -> Result<Vec<ApiIntention>,
                 .collect_map(),
             ..ApiIntention::default()
         }]),
-        _ => Err(Failure::text("Error: Must specify two arguments: source and destination")),
+        _ => Err(Failure::text(
+            "Error: Must specify two arguments: source and destination",
+        )),
     }
 }
 
 fn check(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [source, destination] = &*flags.words else {
-        return Err(Failure::text("Error: command requires exactly two arguments: src and dst"));
+        return Err(Failure::text(
+            "Error: command requires exactly two arguments: src and dst",
+        ));
     };
     let found = Agent::new(console, flags)?.get::<Checked>(
         BY_ID,
         "check",
         &[("source", source), ("destination", destination)],
     );
-    let is_allowed = found.map_err(failed("Error checking the connection"))?.allowed;
+    let is_allowed = found
+        .map_err(failed("Error checking the connection"))?
+        .allowed;
     console.line(if is_allowed { "Allowed" } else { "Denied" });
-    if is_allowed { Ok(()) } else { Err(Failure::code(1)) }
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(Failure::code(1))
+    }
 }
 
 /// The end of the path, and the parameters, for the intention that the arguments name.
@@ -169,9 +198,10 @@ type Address<'a> = (&'a str, Vec<(&'static str, &'a str)>);
 fn address(flags: &Parsed) -> Result<Address<'_>, Failure> {
     match &*flags.words {
         [id] => Ok((id, Vec::new())),
-        [source, destination] => {
-            Ok(("exact", vec![("source", source), ("destination", destination)]))
-        }
+        [source, destination] => Ok((
+            "exact",
+            vec![("source", source), ("destination", destination)],
+        )),
         _ => Err(Failure::text("command requires exactly 1 or 2 arguments")),
     }
 }
@@ -198,12 +228,23 @@ fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     ];
     for permission in &found.permissions {
         let condition = codec::encode(&permission.http);
-        rows.push(["Permission:".to_owned(), format!("{} {condition}", permission.action)]);
+        rows.push([
+            "Permission:".to_owned(),
+            format!("{} {condition}", permission.action),
+        ]);
     }
-    rows.extend(found.meta.into_iter().map(|(key, value)| [format!("Meta[{key}]:"), value]));
+    rows.extend(
+        found
+            .meta
+            .into_iter()
+            .map(|(key, value)| [format!("Meta[{key}]:"), value]),
+    );
     rows.push(["Created At:".to_owned(), found.created_at]);
-    let rows =
-        Vec::from_iter(rows.into_iter().filter(|[_, value]| !value.is_empty()).map(Vec::from));
+    let rows = Vec::from_iter(
+        rows.into_iter()
+            .filter(|[_, value]| !value.is_empty())
+            .map(Vec::from),
+    );
     console.print(&table(&rows));
     Ok(())
 }
@@ -222,10 +263,16 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .get(ALL, "", &[])
         .map_err(failed("Failed to retrieve the intentions list"))?;
     if found.is_empty() {
-        return Err(Failure { code: 2, ..Failure::text("There are no intentions.") });
+        return Err(Failure {
+            code: 2,
+            ..Failure::text("There are no intentions.")
+        });
     }
-    let mut rows =
-        vec![["ID", "Source", "Action", "Destination", "Precedence"].map(str::to_owned).to_vec()];
+    let mut rows = vec![
+        ["ID", "Source", "Action", "Destination", "Precedence"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
     for Lenient(own) in found {
         let action = own.action.to_string();
         rows.push(vec![
@@ -242,12 +289,20 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn matches(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [name] = &*flags.words else {
-        return Err(Failure::text("Error: command requires exactly one argument: src or dst"));
+        return Err(Failure::text(
+            "Error: command requires exactly one argument: src or dst",
+        ));
     };
     if flags.bool("source") && flags.bool("destination") {
-        return Err(Failure::text("Error: only one of -source or -destination may be specified"));
+        return Err(Failure::text(
+            "Error: only one of -source or -destination may be specified",
+        ));
     }
-    let by = if flags.bool("source") { "source" } else { "destination" };
+    let by = if flags.bool("source") {
+        "source"
+    } else {
+        "destination"
+    };
     let found: BTreeMap<String, Vec<Lenient<ApiIntention>>> = Agent::new(console, flags)?
         .get(BY_ID, "match", &[("by", by), ("name", name)])
         .map_err(failed("Error matching the connection"))?;

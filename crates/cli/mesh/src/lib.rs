@@ -30,8 +30,14 @@ pub const CONNECT: Command = Command {
 fn read_text(console: &mut Console, path: &str) -> Result<String, String> {
     let bytes = tribune_cli_base::input::load(
         console,
-        &if path == "-" { path.to_owned() } else { format!("@{path}") },
+        &if path == "-" {
+            path.to_owned()
+        } else {
+            format!("@{path}")
+        },
     )
     .map_err(|why| why.to_string())?;
-    tribune_api::text::read(&bytes).map(|text| text.to_string()).map_err(|why| why.to_string())
+    tribune_api::text::read(&bytes)
+        .map(|text| text.to_string())
+        .map_err(|why| why.to_string())
 }

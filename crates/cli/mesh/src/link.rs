@@ -15,10 +15,14 @@ pub(super) const ADDRESS: Flag = Flag::text(
     "The agent's gRPC port: host:port, https://host:port or unix://path. Also CONSUL_GRPC_ADDR; \
      by default, the agent is asked.",
 );
-pub(super) const CA_FILE: Flag =
-    Flag::text("grpc-ca-file", "The CA of that port, which turns TLS on. Also CONSUL_GRPC_CACERT.");
-pub(super) const CA_PATH: Flag =
-    Flag::text("grpc-ca-path", "A directory of such CAs. Also CONSUL_GRPC_CAPATH.");
+pub(super) const CA_FILE: Flag = Flag::text(
+    "grpc-ca-file",
+    "The CA of that port, which turns TLS on. Also CONSUL_GRPC_CACERT.",
+);
+pub(super) const CA_PATH: Flag = Flag::text(
+    "grpc-ca-path",
+    "A directory of such CAs. Also CONSUL_GRPC_CAPATH.",
+);
 pub(super) const CLIENT_CERT: Flag =
     Flag::text("grpc-client-cert", "A certificate to present at that port.");
 pub(super) const CLIENT_KEY: Flag = Flag::text("grpc-client-key", "The key of that certificate.");
@@ -57,18 +61,33 @@ pub(super) fn find(
         (scheme @ ("" | "http" | "https"), rest) => {
             let (host, port) =
                 super::registration::address(ADDRESS.name, rest.trim_end_matches('/'))?;
-            (joined(host, port.into()), scheme == "https" || scheme.is_empty() && has_own_ca)
+            (
+                joined(host, port.into()),
+                scheme == "https" || scheme.is_empty() && has_own_ca,
+            )
         }
-        (scheme, _) => return Err(Failure::text(format!("-grpc-addr: unknown scheme {scheme:?}"))),
+        (scheme, _) => {
+            return Err(Failure::text(format!(
+                "-grpc-addr: unknown scheme {scheme:?}"
+            )));
+        }
     };
     if !has_tls && flags.given(CLIENT_CERT.name).is_some() {
-        return Err(Failure::text("-grpc-client-cert needs TLS: set -grpc-ca-file"));
+        return Err(Failure::text(
+            "-grpc-client-cert needs TLS: set -grpc-ca-file",
+        ));
     }
     let server_name = config.tls_files.server_name.clone().unwrap_or_default();
     Ok(AgentLink {
         address,
-        token: config.token.as_ref().map(|token| token.secret().to_owned()).unwrap_or_default(),
-        tls: has_tls.then(|| read_tls(cas, flags, server_name)).transpose()?,
+        token: config
+            .token
+            .as_ref()
+            .map(|token| token.secret().to_owned())
+            .unwrap_or_default(),
+        tls: has_tls
+            .then(|| read_tls(cas, flags, server_name))
+            .transpose()?,
     })
 }
 
@@ -121,8 +140,12 @@ fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<
     };
     let ports = about.xds.unwrap_or_default().ports;
     let open = |port: Option<i64>| u64::try_from(port?).ok();
-    let socket =
-        about.config.addresses.into_iter().flatten().find(|address| address.starts_with("unix://"));
+    let socket = about
+        .config
+        .addresses
+        .into_iter()
+        .flatten()
+        .find(|address| address.starts_with("unix://"));
     match (open(ports.plain), open(ports.tls)) {
         (Some(_), Some(port)) if prefers_tls => Ok(format!("https://{}", joined(&host, port))),
         (Some(port), _) => Ok(format!("http://{}", joined(&host, port))),
@@ -143,7 +166,10 @@ struct CaFiles {
 }
 
 fn read_tls(
-    CaFiles { file: ca_file, folder: ca_path }: CaFiles,
+    CaFiles {
+        file: ca_file,
+        folder: ca_path,
+    }: CaFiles,
     flags: &Parsed,
     server_name: String,
 ) -> Result<LinkTls, Failure> {
@@ -151,15 +177,24 @@ fn read_tls(
     let mut files = Vec::from_iter(ca_file.clone());
     let mut ca_pem = String::new();
     if let Some(folder) = ca_path {
-        let entries = folder.read_dir().map_err(failed(&format!("{WHAT} in {folder:?}")))?;
-        files.extend(entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()));
+        let entries = folder
+            .read_dir()
+            .map_err(failed(&format!("{WHAT} in {folder:?}")))?;
+        files.extend(
+            entries
+                .flatten()
+                .map(|entry| entry.path())
+                .filter(|path| path.is_file()),
+        );
     }
     for path in &files {
         // A file may also contain a key, which must not reach the bootstrap.
         let text = tls::read(path).map_err(failed(WHAT))?;
         const END: &str = "-----END CERTIFICATE-----\n";
         let text = String::from_utf8_lossy(&text);
-        let blocks = text.split_inclusive(END).filter(|block| block.ends_with(END));
+        let blocks = text
+            .split_inclusive(END)
+            .filter(|block| block.ends_with(END));
         ca_pem.extend(blocks.filter_map(|block| block.get(block.rfind("-----BEGIN")?..)));
     }
     if files.is_empty() {
@@ -175,14 +210,25 @@ fn read_tls(
     let [cert_file, key_file] =
         [CLIENT_CERT, CLIENT_KEY].map(|flag| absolute(flags.given(flag.name).map(Path::new)));
     if cert_file.is_empty() != key_file.is_empty() {
-        return Err(Failure::text("Give both -grpc-client-cert and -grpc-client-key"));
+        return Err(Failure::text(
+            "Give both -grpc-client-cert and -grpc-client-key",
+        ));
     }
-    Ok(LinkTls { ca_pem, ca_file: absolute(ca_file.as_deref()), cert_file, key_file, server_name })
+    Ok(LinkTls {
+        ca_pem,
+        ca_file: absolute(ca_file.as_deref()),
+        cert_file,
+        key_file,
+        server_name,
+    })
 }
 
 /// The program that reads the bootstrap may run in another directory.
 fn absolute(path: Option<&Path>) -> String {
-    path.and_then(|path| std::path::absolute(path).ok()).unwrap_or_default().display().to_string()
+    path.and_then(|path| std::path::absolute(path).ok())
+        .unwrap_or_default()
+        .display()
+        .to_string()
 }
 
 pub(super) fn joined(host: &str, port: u64) -> String {

@@ -30,26 +30,65 @@ agent and the servers are down, until its certificate expires.
     $ {program} connect proxy -gateway=ingress -service=edge -register
 ",
     flags: &[
-        Flag::text("c", "A bootstrap from `connect envoy`: take the place of that Envoy."),
-        Flag::list("cert-file", "A certificate for an ingress gateway's clients; may be repeated."),
-        Flag::text("certificate-dir", "A directory with such certificates and their keys."),
-        Flag::uint("concurrency", "The number of threads for each listener; 1 by default."),
-        Flag::bool("disable-hot-restart", "Accepted as Envoy accepts it; it has no effect."),
-        Flag::text("gateway", "ingress or terminating: run a gateway named -service."),
+        Flag::text(
+            "c",
+            "A bootstrap from `connect envoy`: take the place of that Envoy.",
+        ),
+        Flag::list(
+            "cert-file",
+            "A certificate for an ingress gateway's clients; may be repeated.",
+        ),
+        Flag::text(
+            "certificate-dir",
+            "A directory with such certificates and their keys.",
+        ),
+        Flag::uint(
+            "concurrency",
+            "The number of threads for each listener; 1 by default.",
+        ),
+        Flag::bool(
+            "disable-hot-restart",
+            "Accepted as Envoy accepts it; it has no effect.",
+        ),
+        Flag::text(
+            "gateway",
+            "ingress or terminating: run a gateway named -service.",
+        ),
         Flag::list("key-file", "The key of each -cert-file, in the same order."),
         Flag::text("l", "The log level, as Envoy names it."),
-        Flag::text("listen", "With -service: the address for callers, such as :8443."),
+        Flag::text(
+            "listen",
+            "With -service: the address for callers, such as :8443.",
+        ),
         Flag::bool("log-json", "Write the log as JSON."),
         Flag::text("log-level", "debug, info (the default), warn or error."),
-        Flag::text("otlp-endpoint", "Send spans to this collector, such as http://127.0.0.1:4318."),
+        Flag::text(
+            "otlp-endpoint",
+            "Send spans to this collector, such as http://127.0.0.1:4318.",
+        ),
         Flag::text("proxy-id", "The ID of the proxy's own registration."),
-        Flag::bool("register", "With -service: register the proxy while it runs."),
+        Flag::bool(
+            "register",
+            "With -service: register the proxy while it runs.",
+        ),
         Flag::text("register-id", "A suffix for the ID of that registration."),
-        Flag::text("service", "The name of the service, for a proxy without a registration."),
-        Flag::text("service-addr", "With -listen: the address of the application."),
+        Flag::text(
+            "service",
+            "The name of the service, for a proxy without a registration.",
+        ),
+        Flag::text(
+            "service-addr",
+            "With -listen: the address of the application.",
+        ),
         Flag::text("sidecar-for", "The ID of the service whose sidecar to run."),
-        Flag::text("trace-sample", "The fraction of new traces that is recorded; 1 by default."),
-        Flag::list("upstream", "With -service: NAME:PORT or NAME:ADDRESS:PORT; may be repeated."),
+        Flag::text(
+            "trace-sample",
+            "The fraction of new traces that is recorded; 1 by default.",
+        ),
+        Flag::list(
+            "upstream",
+            "With -service: NAME:PORT or NAME:ADDRESS:PORT; may be repeated.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
@@ -73,8 +112,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let certificates = GatewayCertificates::open(flags)?;
     let traces = trace_settings(console, flags)?;
     let (agent, (id, described)) = if let Some(path) = flags.given("c") {
-        if ["proxy-id", "sidecar-for", "service"].iter().any(|name| flags.given(name).is_some()) {
-            return Err(Failure::text("The file of -c names the proxy, so no other flag may"));
+        if ["proxy-id", "sidecar-for", "service"]
+            .iter()
+            .any(|name| flags.given(name).is_some())
+        {
+            return Err(Failure::text(
+                "The file of -c names the proxy, so no other flag may",
+            ));
         }
         from_bootstrap(console, path).map(|(agent, id)| (agent, (id, None)))?
     } else {
@@ -86,9 +130,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let ended = agent.runtime.block_on(async {
         let mut ends = Ends::listen().map_err(failed("Error"))?;
         let (sender, updates) = mpsc::channel(1);
-        let (public_tls, reporter) =
-            certificates.map(|certificates| certificates.start(&agent.client, &id)).unzip();
-        let options = Options { id: id.clone(), threads, is_in_agent: false, public_tls, traces };
+        let (public_tls, reporter) = certificates
+            .map(|certificates| certificates.start(&agent.client, &id))
+            .unzip();
+        let options = Options {
+            id: id.clone(),
+            threads,
+            is_in_agent: false,
+            public_tls,
+            traces,
+        };
         let mut proxy =
             tribune_sidecar::run(options, updates, stream::reporter(agent.client.clone()));
         let refusal = stream::follow(agent.client.clone(), name, sender);
@@ -137,7 +188,10 @@ fn trace_settings(console: &Console, flags: &Parsed) -> Result<Option<TraceSetti
             .ok_or_else(|| Failure::text("-trace-sample must be a number from 0 to 1"))?;
         let lacks_collector = || Failure::text("-trace-sample needs -otlp-endpoint");
         let settings = settings.as_mut().ok_or_else(lacks_collector)?;
-        settings.sampling = Sampling { ratio, follows_parent: true };
+        settings.sampling = Sampling {
+            ratio,
+            follows_parent: true,
+        };
     }
     Ok(settings)
 }
@@ -151,21 +205,28 @@ fn identify(
     let mut ways =
         ["proxy-id", "sidecar-for", "service"].map(|name| flags.given(name).map(str::to_owned));
     if ways.iter().all(Option::is_none) {
-        ways =
-            [console.variable("CONNECT_PROXY_ID"), console.variable("CONNECT_SIDECAR_FOR"), None];
+        ways = [
+            console.variable("CONNECT_PROXY_ID"),
+            console.variable("CONNECT_SIDECAR_FOR"),
+            None,
+        ];
     }
     let describes = flags.bool("register")
-        || ["listen", "service-addr", "upstream"].iter().any(|name| flags.given(name).is_some());
+        || ["listen", "service-addr", "upstream"]
+            .iter()
+            .any(|name| flags.given(name).is_some());
     let find = |wanted: Wanted<'_>| Ok((find_proxy(agent, wanted)?, None));
     match ways {
-        [_, _, None] if describes => {
-            Err(Failure::text("-listen, -register, -service-addr and -upstream need -service"))
-        }
+        [_, _, None] if describes => Err(Failure::text(
+            "-listen, -register, -service-addr and -upstream need -service",
+        )),
         [Some(id), None, None] => Ok((id, None)),
         [None, Some(id), None] => find(Wanted::SidecarOf(&id)),
         [None, None, Some(name)] if flags.bool("register") => {
             let service = registration::of_built_in(&name, flags)?;
-            agent.register(&service).map_err(failed("Error registering the proxy"))?;
+            agent
+                .register(&service)
+                .map_err(failed("Error registering the proxy"))?;
             Ok((service.id, None))
         }
         [None, None, Some(name)] if flags.given("gateway").is_some() => {
@@ -184,7 +245,9 @@ fn identify(
             let json = serde_json::to_string(&service).map_err(failed("Error"))?;
             Ok((name, Some(json)))
         }
-        _ => Err(Failure::with_usage("Give one of -sidecar-for, -proxy-id and -service")),
+        _ => Err(Failure::with_usage(
+            "Give one of -sidecar-for, -proxy-id and -service",
+        )),
     }
 }
 
@@ -204,8 +267,20 @@ fn from_bootstrap(console: &mut Console, path: &str) -> Result<(Agent, String), 
         files.key_file = non_empty(given.key_file).map(Into::into);
         files.server_name = non_empty(given.server_name);
         let roots = Credentials::trusting(&given.ca_pem).ok_or_else(foreign)?;
-        tls = Some(roots.with_identity(files).map_err(failed(what))?.client_config(true).0);
+        tls = Some(
+            roots
+                .with_identity(files)
+                .map_err(failed(what))?
+                .client_config(true)
+                .0,
+        );
     }
     let client = tribune_client::raw::with_tls(config, tls).map_err(failed(what))?;
-    Ok((Agent { client, runtime: runtime()? }, id))
+    Ok((
+        Agent {
+            client,
+            runtime: runtime()?,
+        },
+        id,
+    ))
 }

@@ -40,9 +40,10 @@ pub(crate) fn find_proxy(agent: &Agent, wanted: Wanted<'_>) -> Result<String, Fa
     };
     let mut matching = all.into_iter().filter(|(_, service)| {
         let own = match wanted {
-            Wanted::SidecarOf(_) => {
-                service.proxy.as_ref().map_or("", |proxy| &proxy.destination_service_id)
-            }
+            Wanted::SidecarOf(_) => service
+                .proxy
+                .as_ref()
+                .map_or("", |proxy| &proxy.destination_service_id),
             Wanted::GatewayNamed(_) => &service.service,
             Wanted::GatewayOfKind(_) => &service.kind,
         };
@@ -68,20 +69,38 @@ pub(crate) fn gateway_kind(flag: &str) -> Result<ProxyKind, Failure> {
 }
 
 pub(crate) fn unknown_gateway(flag: &str) -> Failure {
-    Failure::text(format!("-gateway={flag}: Tribune has only ingress and terminating gateways"))
+    Failure::text(format!(
+        "-gateway={flag}: Tribune has only ingress and terminating gateways"
+    ))
 }
 
 /// The flags of `connect proxy` as a service.
 pub(crate) fn of_built_in(name: &str, flags: &Parsed) -> Result<ServiceDefinition, Failure> {
-    let listen = flags.given("listen").map(|text| address("listen", text)).transpose()?;
+    let listen = flags
+        .given("listen")
+        .map(|text| address("listen", text))
+        .transpose()?;
     let (kind, own_name, proxy) = match flags.given("gateway") {
-        None => (ProxyKind::Sidecar, format!("{name}-proxy"), sidecar(name, flags)?),
+        None => (
+            ProxyKind::Sidecar,
+            format!("{name}-proxy"),
+            sidecar(name, flags)?,
+        ),
         Some("terminating") if listen.is_none() => {
-            return Err(Failure::text("A terminating gateway needs -listen, such as :8443"));
+            return Err(Failure::text(
+                "A terminating gateway needs -listen, such as :8443",
+            ));
         }
-        Some(kind) => (gateway_kind(kind)?, name.to_owned(), ConnectProxy::default()),
+        Some(kind) => (
+            gateway_kind(kind)?,
+            name.to_owned(),
+            ConnectProxy::default(),
+        ),
     };
-    let suffix = flags.given("register-id").map(|suffix| format!("-{suffix}")).unwrap_or_default();
+    let suffix = flags
+        .given("register-id")
+        .map(|suffix| format!("-{suffix}"))
+        .unwrap_or_default();
     let mut service = ServiceDefinition {
         kind: kind.to_string(),
         id: own_name.clone() + &suffix,
@@ -168,8 +187,14 @@ pub(crate) fn of_envoy_gateway(
     };
     if let Some(text) = flags.given("wan-address") {
         let Binding { address, port } = binding("wan-address", text)?;
-        let wan = ServiceAddress { address, port: port.into() };
-        service.tagged_addresses.get_or_insert_default().insert("wan".to_owned(), wan);
+        let wan = ServiceAddress {
+            address,
+            port: port.into(),
+        };
+        service
+            .tagged_addresses
+            .get_or_insert_default()
+            .insert("wan".to_owned(), wan);
     }
     if !bindings.is_empty() {
         let gateway_bindings = bindings.into_iter().collect_map();
@@ -179,14 +204,20 @@ pub(crate) fn of_envoy_gateway(
             ..ProxyConfig::default()
         };
         let config = json!(config).as_object().cloned();
-        service.proxy = Some(ConnectProxy { config, ..ConnectProxy::default() });
+        service.proxy = Some(ConnectProxy {
+            config,
+            ..ConnectProxy::default()
+        });
     }
     Ok(service)
 }
 
 fn binding(flag: &str, text: &str) -> Result<Binding, Failure> {
     let text = tribune_config::expand_address(text).map_err(failed(&format!("-{flag}")))?;
-    address(flag, &text).map(|(host, port)| Binding { address: host.to_owned(), port })
+    address(flag, &text).map(|(host, port)| Binding {
+        address: host.to_owned(),
+        port,
+    })
 }
 
 fn listening_check(subject: &str, host: &str, port: u16) -> CheckDefinition {
@@ -201,9 +232,15 @@ fn listening_check(subject: &str, host: &str, port: u16) -> CheckDefinition {
 /// The host, which may be empty, and the port in the value of a flag.
 pub(crate) fn address<'a>(flag: &str, text: &'a str) -> Result<(&'a str, u16), Failure> {
     let (host, port) = text.rsplit_once(':').unwrap_or(("", text));
-    let host = if host == "localhost" { "127.0.0.1" } else { host.trim_matches(['[', ']']) };
+    let host = if host == "localhost" {
+        "127.0.0.1"
+    } else {
+        host.trim_matches(['[', ']'])
+    };
     match port.parse() {
         Ok(port @ 1..) => Ok((host, port)),
-        _ => Err(Failure::text(format!("-{flag}={text}: give a port, or an address and a port"))),
+        _ => Err(Failure::text(format!(
+            "-{flag}={text}: give a port, or an address and a port"
+        ))),
     }
 }

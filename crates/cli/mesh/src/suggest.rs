@@ -27,7 +27,10 @@ also names the upstreams that nobody has called yet.
     $ {program} intention create -deny '*' '*'
 ",
     flags: &[
-        Flag::bool("declared", "Include the upstreams that nobody has called yet."),
+        Flag::bool(
+            "declared",
+            "Include the upstreams that nobody has called yet.",
+        ),
         Flag::bool("write", "Create the intentions."),
     ],
     run: Run::Flags(run),
@@ -53,8 +56,9 @@ fn observed(agent: &Agent, flags: &Parsed) -> Result<Observed, Failure> {
     let mut incomplete = BTreeSet::new();
     for name in &datacenters {
         let what = format!("Error reading the traffic of {name} (-datacenter asks only one)");
-        let traffic: Traffic =
-            agent.get("/v1/connect/traffic", "", &[("datacenter", name)]).map_err(failed(&what))?;
+        let traffic: Traffic = agent
+            .get("/v1/connect/traffic", "", &[("datacenter", name)])
+            .map_err(failed(&what))?;
         incomplete.extend(traffic.incomplete);
         for pair in traffic.pairs {
             let key = (pair.destination.clone(), pair.source.clone());
@@ -63,7 +67,10 @@ fn observed(agent: &Agent, flags: &Parsed) -> Result<Observed, Failure> {
             known.is_declared |= pair.is_declared;
         }
     }
-    Ok(Observed { pairs: all.into_values().collect(), incomplete })
+    Ok(Observed {
+        pairs: all.into_values().collect(),
+        incomplete,
+    })
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -71,7 +78,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let Observed { pairs, incomplete } = observed(&agent, flags)?;
     let mut has_said_something = false;
     for pair in &pairs {
-        let TrafficPair { source, destination, .. } = pair;
+        let TrafficPair {
+            source,
+            destination,
+            ..
+        } = pair;
         if pair.action == Verdict::ByRequest && pair.is_observed && has_plain_names(pair) {
             console.line(&format!(
                 "# {source} => {destination}: check that its permissions allow all that it needs"
@@ -117,9 +128,15 @@ fn suggest(
     flags: &Parsed,
     pair: &TrafficPair,
 ) -> Result<(), Failure> {
-    let TrafficPair { source, destination, .. } = pair;
+    let TrafficPair {
+        source,
+        destination,
+        ..
+    } = pair;
     if !has_plain_names(pair) {
-        console.error(&format!("Skipped {source:?} => {destination:?}: write this one yourself"));
+        console.error(&format!(
+            "Skipped {source:?} => {destination:?}: write this one yourself"
+        ));
     } else if !pair.is_observed && !flags.bool("declared") {
         console.line(&format!(
             "# {source} => {destination} is declared, but was not observed: see -declared"

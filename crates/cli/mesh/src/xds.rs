@@ -30,15 +30,24 @@ agent. The file contains the token of this command.
 With -format=envoy, it is for an Envoy that gets a cluster for each service.
 ",
     flags: &[
-        Flag::text("admin-bind", "With -format=envoy: the admin address; localhost:19000."),
+        Flag::text(
+            "admin-bind",
+            "With -format=envoy: the admin address; localhost:19000.",
+        ),
         Flag::text("format", "grpc (the default) or envoy."),
         link::ADDRESS,
         link::CA_FILE,
         link::CLIENT_CERT,
         link::CLIENT_KEY,
-        Flag::text("id", "The client's name in the agent's log and in `why xds`."),
+        Flag::text(
+            "id",
+            "The client's name in the agent's log and in `why xds`.",
+        ),
         Flag::text("out", "The file to write, instead of the standard output."),
-        Flag::list("service", "With -format=envoy: get only this service; may be repeated."),
+        Flag::list(
+            "service",
+            "With -format=envoy: get only this service; may be repeated.",
+        ),
         Flag::text("zone", "Prefer the instances in this zone."),
     ],
     run: Run::Flags(write_bootstrap),
@@ -59,7 +68,12 @@ configuration, or still waits for it.
 
 fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_grpc = match flags.text_or("format", "grpc") {
-        "grpc" if flags.given("service").or(flags.given("admin-bind")).is_some() => {
+        "grpc"
+            if flags
+                .given("service")
+                .or(flags.given("admin-bind"))
+                .is_some() =>
+        {
             return Err(Failure::text("-service and -admin-bind need -format=envoy"));
         }
         format @ ("grpc" | "envoy") => format == "grpc",
@@ -67,8 +81,13 @@ fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     };
     let agent = Agent::new(console, flags)?;
     let link = link::find(console, &agent, flags)?;
-    let id = flags.given("id").unwrap_or(if is_grpc { "grpc-client" } else { "edge-envoy" });
-    let node = DirectNode { id, zone: flags.text_or("zone", "") };
+    let id = flags
+        .given("id")
+        .unwrap_or(if is_grpc { "grpc-client" } else { "edge-envoy" });
+    let node = DirectNode {
+        id,
+        zone: flags.text_or("zone", ""),
+    };
     let file = if !is_grpc {
         let admin = flags.text_or("admin-bind", "localhost:19000");
         json!(
@@ -76,7 +95,9 @@ fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
                 .map_err(failed("Error"))?
         )
     } else if link.tls.as_ref().is_some_and(|tls| tls.ca_file.is_empty()) {
-        return Err(Failure::text("gRPC cannot read a directory of CAs: set -grpc-ca-file"));
+        return Err(Failure::text(
+            "gRPC cannot read a directory of CAs: set -grpc-ca-file",
+        ));
     } else {
         json!(bootstrap::for_grpc(&link, node))
     };
@@ -92,7 +113,9 @@ fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
             Ok(file.persist(path)?)
         },
     );
-    written.map(drop).map_err(failed(&format!("Error writing {path}")))
+    written
+        .map(drop)
+        .map_err(failed(&format!("Error writing {path}")))
 }
 
 fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -100,17 +123,41 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let clients: Vec<XdsClient> = Agent::new(console, flags)?
         .get("/v1/agent/xds", "", &[])
         .map_err(failed("Error reading the xDS clients"))?;
-    let mut rows =
-        vec![["Client", "Program", "Address", "Updates", "Status"].map(str::to_owned).to_vec()];
+    let mut rows = vec![
+        ["Client", "Program", "Address", "Updates", "Status"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
     for client in &clients {
-        let status =
-            [vec![client.fault().unwrap_or("ok".to_owned())], client.warnings.clone()].concat();
-        let XdsClient { id, program, address, updates, .. } = client.clone();
-        rows.push(vec![id, program, address, updates.to_string(), status.join("; ")]);
+        let status = [
+            vec![client.fault().unwrap_or("ok".to_owned())],
+            client.warnings.clone(),
+        ]
+        .concat();
+        let XdsClient {
+            id,
+            program,
+            address,
+            updates,
+            ..
+        } = client.clone();
+        rows.push(vec![
+            id,
+            program,
+            address,
+            updates.to_string(),
+            status.join("; "),
+        ]);
     }
     let none = "No xDS client is connected. The agent logs the ones that it refuses.";
-    let text = if clients.is_empty() { none } else { &table(&rows) };
-    show(console, as_json, &json!(clients), |_| format!("{}\n", text.trim_end()));
+    let text = if clients.is_empty() {
+        none
+    } else {
+        &table(&rows)
+    };
+    show(console, as_json, &json!(clients), |_| {
+        format!("{}\n", text.trim_end())
+    });
     if clients.iter().any(|client| client.fault().is_some()) {
         Err(Failure::code(2))
     } else {

@@ -77,7 +77,9 @@ pub(crate) struct Stats {
 
 impl Stats {
     pub fn is_gossip_encrypted(&self) -> bool {
-        self.serf_lan.get("encrypted").is_some_and(|text| text == "true")
+        self.serf_lan
+            .get("encrypted")
+            .is_some_and(|text| text == "true")
     }
 }
 
@@ -109,12 +111,17 @@ impl Member {
 
     /// In Consul's own list of members, the tag `build` names Tribune's agents.
     pub fn has_tribune_tag(&self) -> bool {
-        self.tags.get("build").is_some_and(|build| build.ends_with(":tribune"))
+        self.tags
+            .get("build")
+            .is_some_and(|build| build.ends_with(":tribune"))
     }
 
     /// In the same list: the id of the cluster, if this is a server with `serve_consul_agents`.
     pub fn cluster_for_consul_agents(&self) -> Option<&str> {
-        let tag = self.tags.get("tribune_serves").and(self.tags.get("cluster"))?;
+        let tag = self
+            .tags
+            .get("tribune_serves")
+            .and(self.tags.get("cluster"))?;
         tag.split(' ').next().filter(|id| *id != "none")
     }
 
@@ -139,7 +146,10 @@ impl Member {
     }
 
     pub fn raft_address(&self) -> Option<SocketAddr> {
-        Some(SocketAddr::new(self.addr.parse().ok()?, self.tags.get("port")?.parse().ok()?))
+        Some(SocketAddr::new(
+            self.addr.parse().ok()?,
+            self.tags.get("port")?.parse().ok()?,
+        ))
     }
 }
 
@@ -161,13 +171,18 @@ async fn body_of(client: &Client, path: &str) -> Result<Bytes, Error> {
 pub(crate) fn decode<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, Error> {
     match serde_json::from_slice(body) {
         Ok(answer) => Ok(answer),
-        Err(why) => Err(Error::Invalid(format!("the answer of {path} has an unknown form: {why}"))),
+        Err(why) => Err(Error::Invalid(format!(
+            "the answer of {path} has an unknown form: {why}"
+        ))),
     }
 }
 
 /// As [`get`], with an error for the operator.
 pub(crate) async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
-    get(client, path).await.map_err(failed(format!("Cannot read {path} from {}", address(client))))
+    get(client, path).await.map_err(failed(format!(
+        "Cannot read {path} from {}",
+        address(client)
+    )))
 }
 
 /// As [`failed`], and names the permission if the token was refused.
@@ -186,19 +201,31 @@ pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, Failure> {
 
 /// Only a leader with a quorum answers this, and only once it knows all that is committed.
 pub(crate) async fn confirm_leader(client: &Client) -> Result<(), Error> {
-    client.get("/v1/catalog/node/-").consistent().await.map(drop)
+    client
+        .get("/v1/catalog/node/-")
+        .consistent()
+        .await
+        .map(drop)
 }
 
 /// Consul refuses a snapshot while the last entry of its log is a change of its servers. This adds
 /// an entry that changes nothing: no key has the index 1. If it fails, the snapshot tells why.
 pub(crate) async fn allow_snapshot(client: &Client) {
-    let _ = client.delete("/v1/kv/tribune-migrate").option("cas", 1).timeout(ANSWER_TIME_MAX).await;
+    let _ = client
+        .delete("/v1/kv/tribune-migrate")
+        .option("cas", 1)
+        .timeout(ANSWER_TIME_MAX)
+        .await;
 }
 
 /// The length of a list.
 pub(crate) async fn count(client: &Client, path: &str, is_stale: bool) -> Result<usize, Error> {
     let request = client.get(path).timeout(ANSWER_TIME_MAX);
-    let body = if is_stale { request.option("stale", "").await } else { request.await };
+    let body = if is_stale {
+        request.option("stale", "").await
+    } else {
+        request.await
+    };
     let list: Option<Vec<IgnoredAny>> = decode(path, &body?)?;
     Ok(list.map_or(0, |list| list.len()))
 }
@@ -227,7 +254,10 @@ pub(crate) async fn change_key(
         KeyChange::Remove => "DELETE",
     };
     let body = serde_json::to_value(KeyringChange { key: key.into() }).map_err(failed(cannot))?;
-    keyring(client, method, &body).await.map(drop).map_err(failed(cannot))
+    keyring(client, method, &body)
+        .await
+        .map(drop)
+        .map_err(failed(cannot))
 }
 
 /// The agent asks all members by gossip, and fails if it misses one by chance. Every operation on
@@ -250,15 +280,23 @@ async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<
 pub(crate) async fn snapshot(client: &Client, is_stale: bool) -> Result<Bytes, Failure> {
     let cannot = || format!("Cannot save a snapshot from {}", address(client));
     let params = Vec::from_iter(is_stale.then_some(("stale", "")));
-    let mut download =
-        raw::stream(client, "/v1/snapshot", &params).await.map_err(failed(cannot()))?;
+    let mut download = raw::stream(client, "/v1/snapshot", &params)
+        .await
+        .map_err(failed(cannot()))?;
     let mut archive = Vec::new();
     loop {
-        let next = timeout(SILENCE_MAX, download.next()).await.map_err(failed(cannot()))?;
-        let Some(part) = next.map_err(failed(cannot()))? else { return Ok(archive.into()) };
+        let next = timeout(SILENCE_MAX, download.next())
+            .await
+            .map_err(failed(cannot()))?;
+        let Some(part) = next.map_err(failed(cannot()))? else {
+            return Ok(archive.into());
+        };
         archive.extend_from_slice(&part);
         if archive.len() as u64 > tribune_state::backup::RESTORE_BYTES_MAX {
-            return Err(Failure::text(format!("{}: it is too large for a restore", cannot())));
+            return Err(Failure::text(format!(
+                "{}: it is too large for a restore",
+                cannot()
+            )));
         }
     }
 }
@@ -287,7 +325,9 @@ mod tests {
     #[tokio::test]
     async fn the_gossip_keys_are_listed_without_asking_the_wan_pool() {
         let pool = json!({ "Keys": { "a": 3, "b": 3 }, "PrimaryKeys": { "b": 3 } });
-        let consul = client(agent(json!({ "/v1/operator/keyring?local-only=true": [pool] })));
+        let consul = client(agent(
+            json!({ "/v1/operator/keyring?local-only=true": [pool] }),
+        ));
         assert_eq!(gossip_keys(&consul).await.ok().unwrap(), ["b", "a"]);
     }
 }

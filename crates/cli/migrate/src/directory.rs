@@ -27,14 +27,19 @@ impl Directory {
         let shown = path.display();
         let lock = DirLock::acquire(path).map_err(|error| match error {
             LockError::Held { pid, .. } => {
-                let process = pid.map(|pid| format!(" (process {pid})")).unwrap_or_default();
+                let process = pid
+                    .map(|pid| format!(" (process {pid})"))
+                    .unwrap_or_default();
                 Failure::text(format!(
                     "Another migrate command{process} is using {shown}. Wait until it ends"
                 ))
             }
             LockError::Io { source, .. } => Failure::text(format!("Cannot use {shown}: {source}")),
         })?;
-        Ok(Directory { path: path.to_owned(), _lock: lock })
+        Ok(Directory {
+            path: path.to_owned(),
+            _lock: lock,
+        })
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -55,20 +60,31 @@ impl Directory {
 
     pub fn remove(&self, name: &str) -> Result<(), Failure> {
         match std::fs::remove_file(self.path(name)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(Failure::text(format!("Cannot delete {}: {error}", self.path(name).display())))
-            }
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::text(format!(
+                "Cannot delete {}: {error}",
+                self.path(name).display()
+            ))),
             _ => Ok(()),
         }
     }
 
     pub fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
-        let Some(bytes) = self.read(name)? else { return Ok(None) };
-        let damaged = format!("{} is damaged. Delete it and try again", self.path(name).display());
-        serde_json::from_slice(&bytes).map(Some).map_err(failed(damaged))
+        let Some(bytes) = self.read(name)? else {
+            return Ok(None);
+        };
+        let damaged = format!(
+            "{} is damaged. Delete it and try again",
+            self.path(name).display()
+        );
+        serde_json::from_slice(&bytes)
+            .map(Some)
+            .map_err(failed(damaged))
     }
 
     pub fn store(&self, name: &str, journal: &impl Serialize) -> Result<(), Failure> {
-        self.write(name, tribune_cli_base::output::indented(journal, "  ")?.as_bytes())
+        self.write(
+            name,
+            tribune_cli_base::output::indented(journal, "  ")?.as_bytes(),
+        )
     }
 }

@@ -51,7 +51,11 @@ const TIMEOUT_BY_HAND: Duration = Duration::from_secs(3600);
 const NAMES_MAX: usize = 10;
 
 fn timeout(flags: &Parsed, is_by_hand: bool) -> Result<Duration, Failure> {
-    let default = if is_by_hand { TIMEOUT_BY_HAND } else { TIMEOUT_DEFAULT };
+    let default = if is_by_hand {
+        TIMEOUT_BY_HAND
+    } else {
+        TIMEOUT_DEFAULT
+    };
     Ok(flags.duration("timeout")?.unwrap_or(default))
 }
 

@@ -93,7 +93,10 @@ async fn ask(server: &Client) -> Result<Answer, Error> {
         Ok(pools) => {
             let lan = pools.iter().find(|pool| !pool.wan);
             let replies = Replies::WithKeys(lan.map_or(0, |pool| pool.num_nodes));
-            Ok(Answer { replies, names: Vec::new() })
+            Ok(Answer {
+                replies,
+                names: Vec::new(),
+            })
         }
         Err(error) => answer_in(&error.to_string()).ok_or(error),
     }
@@ -104,7 +107,10 @@ fn answer_in(error: &str) -> Option<Answer> {
         let (name, _) = item.split_once(": Keyring is empty")?;
         Some(name.to_owned())
     });
-    Some(Answer { replies: replies_in(error)?, names: names.collect() })
+    Some(Answer {
+        replies: replies_in(error)?,
+        names: names.collect(),
+    })
 }
 
 /// Source: answers of Consul 1.8.7.
@@ -153,7 +159,10 @@ mod tests {
                  \t* {first}: Keyring is empty (encryption not enabled)\n\
                  \t* {second}: Keyring is empty (encryption not enabled)\n"
             );
-            assert_eq!(tally.add(answer_in(&error).unwrap()), Replies::Failures(expected));
+            assert_eq!(
+                tally.add(answer_in(&error).unwrap()),
+                Replies::Failures(expected)
+            );
         }
     }
 

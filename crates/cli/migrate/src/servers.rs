@@ -72,11 +72,16 @@ pub(crate) fn failed_in_pool(report: &ModeReport) -> Servers {
     let failed = report.consul_servers.iter().filter(|server| !server.alive);
     let failed =
         failed.filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?)));
-    failed.filter(|(_, address)| !is_tribune(report, *address)).collect_map()
+    failed
+        .filter(|(_, address)| !is_tribune(report, *address))
+        .collect_map()
 }
 
 pub(crate) fn is_tribune(report: &ModeReport, address: SocketAddr) -> bool {
-    report.servers.iter().any(|own| own.alive && own.address == address.to_string())
+    report
+        .servers
+        .iter()
+        .any(|own| own.alive && own.address == address.to_string())
 }
 
 /// The operator vouches for the servers in `switched_off`, unless they answer.
@@ -86,7 +91,11 @@ pub(crate) async fn probe(
 ) -> SortedMap<String, Liveness> {
     let probes = servers.iter().map(async |(name, address)| {
         let is_off = switched_off.contains(name);
-        let time_max = if is_off { CONNECT_TIME_MAX / 20 } else { CONNECT_TIME_MAX };
+        let time_max = if is_off {
+            CONNECT_TIME_MAX / 20
+        } else {
+            CONNECT_TIME_MAX
+        };
         let liveness = match timeout(time_max, TcpStream::connect(address)).await {
             Ok(Ok(_)) => Liveness::Running,
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Liveness::Stopped,
@@ -108,7 +117,11 @@ pub(crate) struct Requests {
 
 impl Requests {
     pub fn new(script: Option<&str>, verb: &'static str) -> Requests {
-        Requests { script: script.map(str::to_owned), verb, asked: SortedMap::new() }
+        Requests {
+            script: script.map(str::to_owned),
+            verb,
+            asked: SortedMap::new(),
+        }
     }
 
     pub fn is_by_hand(&self) -> bool {
@@ -132,7 +145,10 @@ impl Requests {
             return Ok(());
         };
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", script]).env("NAME", name).env("ADDRESS", ip);
+        command
+            .args(["-c", script])
+            .env("NAME", name)
+            .env("ADDRESS", ip);
         command.stdin(Stdio::null()).stdout(io::stderr());
         // ssh may ask for a password at the terminal.
         let child = Processes::spawn(&mut command, io::stdin().is_terminal());
@@ -161,7 +177,8 @@ impl Requests {
 
     /// Lets a server that has come back be asked for again.
     pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
-        self.asked.retain(|name, child| child.is_some() || !is_done(name));
+        self.asked
+            .retain(|name, child| child.is_some() || !is_done(name));
     }
 
     /// Reports the commands that have failed since the last call.
@@ -220,13 +237,21 @@ pub(crate) struct Routes {
 
 impl Routes {
     pub fn new(entry: Client, flags: &Parsed) -> Routes {
-        let given = flags.map("server-addr").map(|(name, to)| (name.to_owned(), to.to_owned()));
-        Routes { entry, given: given.collect_map() }
+        let given = flags
+            .map("server-addr")
+            .map(|(name, to)| (name.to_owned(), to.to_owned()));
+        Routes {
+            entry,
+            given: given.collect_map(),
+        }
     }
 
     #[cfg(test)]
     pub fn from_entry(entry: Client) -> Routes {
-        Routes { entry, given: BTreeMap::new() }
+        Routes {
+            entry,
+            given: BTreeMap::new(),
+        }
     }
 
     /// A client whose agent has confirmed that it is that server.
@@ -244,7 +269,11 @@ impl Routes {
                 Err(error) => reason = format!("{address}: {error}"),
             }
         }
-        Err(Unreachable { name: name.to_owned(), host: raft.ip(), reason })
+        Err(Unreachable {
+            name: name.to_owned(),
+            host: raft.ip(),
+            reason,
+        })
     }
 
     pub async fn reach_all(&self, servers: &Servers) -> ServerApis {
@@ -274,7 +303,12 @@ impl Routes {
 /// An address with the scheme and port of `entry`, on the host of a server.
 pub(crate) fn on_host(entry: &str, server: SocketAddr) -> Option<String> {
     let (scheme, rest) = entry.split_at(entry.find("://").map_or(0, |at| at + 3));
-    let port = rest.trim_end_matches('/').rsplit_once(':')?.1.parse().ok()?;
+    let port = rest
+        .trim_end_matches('/')
+        .rsplit_once(':')?
+        .1
+        .parse()
+        .ok()?;
     Some(format!("{scheme}{}", SocketAddr::new(server.ip(), port)))
 }
 
@@ -288,12 +322,24 @@ mod tests {
     fn a_server_is_tried_with_the_scheme_and_port_of_the_entry() {
         for (entry, server, expected) in [
             ("127.0.0.1:8500", "10.0.0.2:8300", Some("10.0.0.2:8500")),
-            ("https://localhost:8501/", "10.0.0.2:8300", Some("https://10.0.0.2:8501")),
-            ("http://[::1]:8500", "[fd00::2]:8300", Some("http://[fd00::2]:8500")),
+            (
+                "https://localhost:8501/",
+                "10.0.0.2:8300",
+                Some("https://10.0.0.2:8501"),
+            ),
+            (
+                "http://[::1]:8500",
+                "[fd00::2]:8300",
+                Some("http://[fd00::2]:8500"),
+            ),
             ("unix:///run/consul.sock", "10.0.0.2:8300", None),
             ("https://consul.example", "10.0.0.2:8300", None),
         ] {
-            assert_eq!(on_host(entry, server.parse().unwrap()).as_deref(), expected, "{entry}");
+            assert_eq!(
+                on_host(entry, server.parse().unwrap()).as_deref(),
+                expected,
+                "{entry}"
+            );
         }
     }
 

@@ -71,12 +71,20 @@ async fn observe(tribune: &Tribune) -> Result<Status, Failure> {
         // The cluster has not formed yet, so any of them may become part of it.
         foreign.clear();
     }
-    Ok(status(&report, &foreign, &consul::members(&tribune.client).await?))
+    Ok(status(
+        &report,
+        &foreign,
+        &consul::members(&tribune.client).await?,
+    ))
 }
 
 fn status(report: &ModeReport, foreign: &[ModeServer], members: &[Member]) -> Status {
     let is_server = |member: &Member| {
-        member.is_server() || report.servers.iter().any(|server| server.name == member.name)
+        member.is_server()
+            || report
+                .servers
+                .iter()
+                .any(|server| server.name == member.name)
     };
     let ours = SortedSet::from_iter(&report.tribune_agents);
     let agents = |tribune: bool, server: bool| {
@@ -87,7 +95,11 @@ fn status(report: &ModeReport, foreign: &[ModeServer], members: &[Member]) -> St
             name: member.name.clone(),
             address: member.addr.clone(),
             // Tribune announces the version of Consul that it is compatible with.
-            version: if tribune { String::new() } else { member.version().to_owned() },
+            version: if tribune {
+                String::new()
+            } else {
+                member.version().to_owned()
+            },
             alive: member.is_alive(),
         }))
     };
@@ -114,8 +126,11 @@ fn text(status: &Status) -> String {
         (Mode::Standby, _) => "Tribune is in standby: it refuses writes.",
         (Mode::Withdrawn, _) => "Tribune is in standby, and Consul's agents do not use it.",
     };
-    let mut rows =
-        vec![["Node", "Address", "Status", "Runs", "Consul version"].map(String::from).to_vec()];
+    let mut rows = vec![
+        ["Node", "Address", "Status", "Runs", "Consul version"]
+            .map(String::from)
+            .to_vec(),
+    ];
     for (runs, agents) in [
         ("Tribune server", &status.tribune_servers),
         ("Tribune server of another cluster", &status.foreign_servers),
@@ -124,7 +139,9 @@ fn text(status: &Status) -> String {
     ] {
         rows.extend(agents.iter().map(|agent| {
             let state = if agent.alive { "alive" } else { "failed" };
-            [&*agent.name, &agent.address, state, runs, &agent.version].map(String::from).to_vec()
+            [&*agent.name, &agent.address, state, runs, &agent.version]
+                .map(String::from)
+                .to_vec()
         }));
     }
     let (left, moved) = (status.consul_clients.len(), status.tribune_clients.len());
@@ -150,16 +167,19 @@ mod tests {
     #[tokio::test]
     async fn a_server_outside_a_cluster_that_has_formed_belongs_to_another() {
         let servers = json!([{ "Name": "own" }, { "Name": "stray" }]);
-        for (in_raft, expected) in
-            [(json!([{ "Node": "own" }]), vec!["stray"]), (json!([]), vec![])]
-        {
+        for (in_raft, expected) in [
+            (json!([{ "Node": "own" }]), vec!["stray"]),
+            (json!([]), vec![]),
+        ] {
             let tribune = Tribune::new(client(agent(json!({
                 PATH: { "Servers": servers, "TribuneAgents": ["own", "stray"] },
                 "/v1/agent/members": servers,
                 "/v1/operator/raft/configuration": { "Servers": in_raft },
             }))));
             let text = text(&observe(&tribune).await.unwrap());
-            let rows = text.lines().filter(|line| line.contains("server of another cluster"));
+            let rows = text
+                .lines()
+                .filter(|line| line.contains("server of another cluster"));
             let names = Vec::from_iter(rows.filter_map(|row| row.split(' ').next()));
             assert_eq!(names, expected, "{text}");
         }

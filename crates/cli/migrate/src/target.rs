@@ -34,12 +34,19 @@ pub(crate) struct Tribune {
 
 impl Tribune {
     pub fn new(client: Client) -> Tribune {
-        Tribune { client, retry_time_max: Duration::ZERO, offer_time_max: OFFER_TIME_MAX }
+        Tribune {
+            client,
+            retry_time_max: Duration::ZERO,
+            offer_time_max: OFFER_TIME_MAX,
+        }
     }
 
     /// For the steps of a move: giving up would leave the datacenter without servers.
     pub fn with_retries(self, retry_time_max: Duration) -> Tribune {
-        Tribune { retry_time_max, ..self }
+        Tribune {
+            retry_time_max,
+            ..self
+        }
     }
 
     pub fn open(console: &mut Console, flags: &Parsed) -> Result<Tribune, Failure> {
@@ -48,7 +55,10 @@ impl Tribune {
         })?;
         let offer_time_max = crate::timeout(flags, false)?.min(OFFER_TIME_MAX);
         let client = console.client(&flags.with("http-addr", address))?;
-        Ok(Tribune { offer_time_max, ..Tribune::new(client) })
+        Ok(Tribune {
+            offer_time_max,
+            ..Tribune::new(client)
+        })
     }
 
     pub async fn report(&self) -> Result<ModeReport, Failure> {
@@ -58,7 +68,9 @@ impl Tribune {
             Some(404) => Failure::text(format!(
                 "{address} is not a Tribune agent that can migrate: check -tribune-addr"
             )),
-            _ => Failure::text(format!("Cannot read the mode of Tribune at {address}: {error}")),
+            _ => Failure::text(format!(
+                "Cannot read the mode of Tribune at {address}: {error}"
+            )),
         })
     }
 
@@ -89,8 +101,12 @@ impl Tribune {
     pub async fn set(&self, mode: Mode, stopped: Vec<String>) -> Result<ModeReport, Failure> {
         let cannot = "Cannot change the mode of Tribune";
         let body = serde_json::to_vec(&ModeChange { mode, stopped }).map_err(failed(cannot))?;
-        let answer = self.retry(may_pass, async || self.client.put(PATH, body.clone()).await).await;
-        answer.and_then(|body| consul::decode(PATH, &body)).map_err(failed(cannot))
+        let answer = self
+            .retry(may_pass, async || self.client.put(PATH, body.clone()).await)
+            .await;
+        answer
+            .and_then(|body| consul::decode(PATH, &body))
+            .map_err(failed(cannot))
     }
 
     /// Fails if the cluster serves, but Consul's client agents cannot see any of its servers.
@@ -136,10 +152,15 @@ impl Tribune {
         report: &mut ModeReport,
     ) -> Result<Vec<ModeServer>, Failure> {
         const PATH: &str = "/v1/operator/raft/configuration?stale";
-        let raft = self.retry(may_pass, async || consul::get(&self.client, PATH).await).await;
+        let raft = self
+            .retry(may_pass, async || consul::get(&self.client, PATH).await)
+            .await;
         let raft: RaftConfiguration = raft.map_err(failed("Cannot list Tribune's servers"))?;
         let is_foreign = |server: &mut ModeServer| {
-            !raft.servers.iter().any(|own| own.node.eq_ignore_ascii_case(&server.name))
+            !raft
+                .servers
+                .iter()
+                .any(|own| own.node.eq_ignore_ascii_case(&server.name))
         };
         Ok(report.servers.extract_if(.., is_foreign).collect())
     }
@@ -156,30 +177,58 @@ impl Tribune {
 
     /// What a restore would do.
     pub async fn try_restore(&self, archive: Bytes) -> Result<RestoreReport, Failure> {
-        let report = raw::restore(&self.client, "/v1/dry-run/snapshot", &[], Cursor::new(archive));
-        report.await.map_err(failed("Tribune cannot restore Consul's snapshot"))
+        let report = raw::restore(
+            &self.client,
+            "/v1/dry-run/snapshot",
+            &[],
+            Cursor::new(archive),
+        );
+        report
+            .await
+            .map_err(failed("Tribune cannot restore Consul's snapshot"))
     }
 
     /// Restores only while the cluster is in standby. Later indexes are above `last_index`.
     /// A permanent refusal has a status below 500, and is not repeated.
     pub async fn restore(&self, archive: Bytes, last_index: u64) -> Result<(), Failure> {
         let index = last_index.to_string();
-        let params = [("standby", "true"), ("above", index.as_str()), ("save", "false")];
+        let params = [
+            ("standby", "true"),
+            ("above", index.as_str()),
+            ("save", "false"),
+        ];
         let report = self.retry(may_pass, async || {
-            raw::restore(&self.client, "/v1/snapshot", &params, Cursor::new(archive.clone())).await
+            raw::restore(
+                &self.client,
+                "/v1/snapshot",
+                &params,
+                Cursor::new(archive.clone()),
+            )
+            .await
         });
-        report.await.map(drop).map_err(failed("Cannot restore into Tribune"))
+        report
+            .await
+            .map(drop)
+            .map_err(failed("Cannot restore into Tribune"))
     }
 
     /// The leader's, with every acknowledged write.
     pub async fn snapshot(&self) -> Result<Bytes, Failure> {
-        self.retry(|_| true, async || consul::snapshot(&self.client, false).await).await
+        self.retry(
+            |_| true,
+            async || consul::snapshot(&self.client, false).await,
+        )
+        .await
     }
 
     /// The length of a list. A withdrawn cluster answers only stale reads.
     pub async fn count(&self, path: &str) -> Result<usize, Failure> {
-        let count = self.retry(may_pass, async || consul::count(&self.client, path, true).await);
-        count.await.map_err(failed(format!("Cannot read {path} from Tribune")))
+        let count = self.retry(may_pass, async || {
+            consul::count(&self.client, path, true).await
+        });
+        count
+            .await
+            .map_err(failed(format!("Cannot read {path} from Tribune")))
     }
 
     async fn retry<T, E>(
@@ -200,7 +249,10 @@ impl Tribune {
 }
 
 pub(crate) fn is_offered(report: &ModeReport) -> bool {
-    report.servers.iter().any(|server| server.alive && server.offered)
+    report
+        .servers
+        .iter()
+        .any(|server| server.alive && server.offered)
 }
 
 fn has_unserved_agents(report: &ModeReport) -> bool {
@@ -208,7 +260,9 @@ fn has_unserved_agents(report: &ModeReport) -> bool {
 }
 
 fn may_pass(error: &Error) -> bool {
-    error.status().is_none_or(|status| status == 429 || status >= 500)
+    error
+        .status()
+        .is_none_or(|status| status == 429 || status >= 500)
 }
 
 /// Fails unless Tribune's servers would accept Consul's agents.
@@ -241,13 +295,18 @@ mod tests {
         std::thread::spawn(move || {
             for status in statuses {
                 let (mut stream, _) = listener.accept().unwrap();
-                BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+                BufReader::new(&stream)
+                    .lines()
+                    .find(|line| line.as_ref().unwrap().is_empty());
                 let head = "Connection: close\r\nContent-Length: 2";
                 write!(stream, "HTTP/1.1 {status} -\r\n{head}\r\n\r\n{{}}").unwrap();
             }
         });
         let tribune = Tribune::new(Client::new(config).unwrap());
-        runtime().unwrap().block_on(tribune.with_retries(Duration::from_secs(30)).report()).is_ok()
+        runtime()
+            .unwrap()
+            .block_on(tribune.with_retries(Duration::from_secs(30)).report())
+            .is_ok()
     }
 
     #[test]
@@ -258,14 +317,22 @@ mod tests {
 
     #[test]
     fn consul_agents_are_served_only_if_a_living_server_offers_itself() {
-        let server = |alive, offered| ModeServer { alive, offered, ..ModeServer::default() };
+        let server = |alive, offered| ModeServer {
+            alive,
+            offered,
+            ..ModeServer::default()
+        };
         for (consul_clients, servers, expected) in [
             (1, vec![server(true, false), server(true, true)], false),
             (1, vec![server(true, false)], true),
             (1, vec![server(true, false), server(false, true)], true),
             (0, vec![server(true, false)], false),
         ] {
-            let report = ModeReport { consul_clients, servers, ..ModeReport::default() };
+            let report = ModeReport {
+                consul_clients,
+                servers,
+                ..ModeReport::default()
+            };
             assert_eq!(has_unserved_agents(&report), expected, "{report:?}");
         }
     }

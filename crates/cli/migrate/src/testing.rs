@@ -35,7 +35,10 @@ pub(crate) fn agent(answers: Value) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let must_stop = Arc::new(AtomicBool::new(false));
-    let running = RunningAgent { address, must_stop: must_stop.clone() };
+    let running = RunningAgent {
+        address,
+        must_stop: must_stop.clone(),
+    };
     AGENTS.with_borrow_mut(|agents| agents.push(running));
     std::thread::spawn(move || {
         for stream in listener.incoming() {
@@ -48,11 +51,18 @@ pub(crate) fn agent(answers: Value) -> SocketAddr {
             let target = head.split(' ').nth(1).unwrap_or_default();
             let path = target.split('?').next().unwrap_or_default();
             let answer = answers.get(target).unwrap_or(&answers[path]);
-            let status = if answer.is_null() { 404 } else { answer.as_u64().unwrap_or(200) };
+            let status = if answer.is_null() {
+                404
+            } else {
+                answer.as_u64().unwrap_or(200)
+            };
             let body = answer.to_string();
             let fields = format!("Connection: close\r\nContent-Length: {}", body.len());
             // The client may be gone.
-            let _ = write!(reader.get_mut(), "HTTP/1.1 {status} -\r\n{fields}\r\n\r\n{body}");
+            let _ = write!(
+                reader.get_mut(),
+                "HTTP/1.1 {status} -\r\n{fields}\r\n\r\n{body}"
+            );
             let _ = reader.read_to_end(&mut Vec::new());
         }
     });

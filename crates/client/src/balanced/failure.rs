@@ -39,7 +39,11 @@ impl Failure {
     /// ```
     pub fn unreachable(cause: impl Into<Box<dyn Error + Send + Sync>>) -> Failure {
         let cause = cause_of(ErrorKind::NoConnection, cause.into());
-        Failure { result: RequestResult::Unreachable, may_repeat: true, cause }
+        Failure {
+            result: RequestResult::Unreachable,
+            may_repeat: true,
+            cause,
+        }
     }
 
     /// The instance failed. The request changes nothing if it is carried out twice, so another
@@ -51,20 +55,31 @@ impl Failure {
     /// # Ok(()) }
     /// ```
     pub fn repeatable(cause: impl Into<Box<dyn Error + Send + Sync>>) -> Failure {
-        Failure { may_repeat: true, ..Failure::from(cause) }
+        Failure {
+            may_repeat: true,
+            ..Failure::from(cause)
+        }
     }
 
     /// There is no answer in time. It may still come, so the request is not repeated.
     pub(super) fn late(time_max: Duration, elapsed: Elapsed) -> Failure {
         let cause = Cause::late(&format!("no answer within {time_max:?}"), elapsed);
-        Failure { result: RequestResult::Failed, may_repeat: false, cause }
+        Failure {
+            result: RequestResult::Failed,
+            may_repeat: false,
+            cause,
+        }
     }
 }
 
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
     fn from(error: E) -> Failure {
         let cause = cause_of(ErrorKind::InstanceFailed, error.into());
-        Failure { result: RequestResult::Failed, may_repeat: false, cause }
+        Failure {
+            result: RequestResult::Failed,
+            may_repeat: false,
+            cause,
+        }
     }
 }
 

@@ -96,12 +96,18 @@ impl BalancedService {
             attempt_time_max: ATTEMPT_TIME_MAX,
             is_repeatable: false,
         };
-        BalancedService { shared: Arc::new(Shared::new(settings)), key: None }
+        BalancedService {
+            shared: Arc::new(Shared::new(settings)),
+            key: None,
+        }
     }
 
     fn with(self, change: impl FnOnce(Settings) -> Settings) -> Self {
         let settings = change(self.shared.settings.clone());
-        BalancedService { shared: Arc::new(Shared::new(settings)), key: self.key }
+        BalancedService {
+            shared: Arc::new(Shared::new(settings)),
+            key: self.key,
+        }
     }
 
     /// Only instances with this tag. Of several tags, they need all.
@@ -112,7 +118,10 @@ impl BalancedService {
     /// # Ok(()) }
     /// ```
     pub fn tag(self, tag: impl Display) -> Self {
-        self.with(|settings| Settings { read: settings.read.option("tag", tag), ..settings })
+        self.with(|settings| Settings {
+            read: settings.read.option("tag", tag),
+            ..settings
+        })
     }
 
     /// Only instances for which an expression of Consul's filter language is true.
@@ -123,7 +132,10 @@ impl BalancedService {
     /// # Ok(()) }
     /// ```
     pub fn filter(self, expression: impl Into<String>) -> Self {
-        self.with(|settings| Settings { read: settings.read.filter(expression), ..settings })
+        self.with(|settings| Settings {
+            read: settings.read.filter(expression),
+            ..settings
+        })
     }
 
     /// Of two random instances, the one with fewer requests under way gets the next. Without this,
@@ -135,7 +147,10 @@ impl BalancedService {
     /// # Ok(()) }
     /// ```
     pub fn least_requests(self) -> Self {
-        self.with(|settings| Settings { policy: Policy::LeastRequests, ..settings })
+        self.with(|settings| Settings {
+            policy: Policy::LeastRequests,
+            ..settings
+        })
     }
 
     /// Instances close to the agent first. Others get requests only if those cannot take them.
@@ -159,7 +174,10 @@ impl BalancedService {
     /// # Ok(()) }
     /// ```
     pub fn attempt_timeout(self, time: Duration) -> Self {
-        self.with(|settings| Settings { attempt_time_max: time, ..settings })
+        self.with(|settings| Settings {
+            attempt_time_max: time,
+            ..settings
+        })
     }
 
     /// The requests do no harm if they are carried out twice, as a GET. Whatever fails, another
@@ -172,7 +190,10 @@ impl BalancedService {
     /// # Ok(()) }
     /// ```
     pub fn repeatable(self) -> Self {
-        self.with(|settings| Settings { is_repeatable: true, ..settings })
+        self.with(|settings| Settings {
+            is_repeatable: true,
+            ..settings
+        })
     }
 
     /// The same service for requests with a key, such as the name of a user: those with the same
@@ -184,7 +205,10 @@ impl BalancedService {
     /// # Ok(()) }
     /// ```
     pub fn key(&self, key: impl AsRef<[u8]>) -> Self {
-        BalancedService { shared: self.shared.clone(), key: Some(hash_of(key.as_ref(), 0)) }
+        BalancedService {
+            shared: self.shared.clone(),
+            key: Some(hash_of(key.as_ref(), 0)),
+        }
     }
 
     /// Sends a request: calls `send` with the address (host and port) of an instance. If that
@@ -205,7 +229,9 @@ impl BalancedService {
         F: FnMut(String) -> A,
         A: Future<Output = Result<T, Failure>>,
     {
-        let Shared { settings, retries, .. } = &*self.shared;
+        let Shared {
+            settings, retries, ..
+        } = &*self.shared;
         retries.earn();
         let (mut tried, mut last) = (Vec::new(), None);
         loop {
@@ -261,15 +287,30 @@ impl BalancedService {
 
     /// An instance that is not among those with these ids.
     async fn pick_other(&self, tried: &[String]) -> Result<PickedInstance, Error> {
-        let Shared { settings, began, .. } = &*self.shared;
+        let Shared {
+            settings, began, ..
+        } = &*self.shared;
         let selection = self.shared.selection().await?;
-        let policy = if self.key.is_some() { Policy::Hash } else { settings.policy };
+        let policy = if self.key.is_some() {
+            Policy::Hash
+        } else {
+            settings.policy
+        };
         let key = self.key.unwrap_or_default();
-        let request = Request { now: began.elapsed(), random: random(), key, tried };
+        let request = Request {
+            now: began.elapsed(),
+            random: random(),
+            key,
+            tried,
+        };
         match selection.select_by(policy, &request) {
             Some(target) => {
                 let (began, target, open) = (*began, target.clone(), target.begin());
-                Ok(PickedInstance { began, target, _open: open })
+                Ok(PickedInstance {
+                    began,
+                    target,
+                    _open: open,
+                })
             }
             None if selection.targets().next().is_none() => {
                 Err(settings.no_instance("none passes its checks".to_owned()))
@@ -281,7 +322,11 @@ impl BalancedService {
 
 impl fmt::Debug for BalancedService {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "BalancedService {{ name: {:?}, .. }}", self.shared.settings.name)
+        write!(
+            out,
+            "BalancedService {{ name: {:?}, .. }}",
+            self.shared.settings.name
+        )
     }
 }
 
@@ -327,7 +372,10 @@ impl PickedInstance {
 
 impl Settings {
     fn no_instance(&self, cause: String) -> Error {
-        Error::NoInstance { service: self.name.clone(), cause }
+        Error::NoInstance {
+            service: self.name.clone(),
+            cause,
+        }
     }
 }
 
@@ -376,13 +424,24 @@ impl Shared {
 
 /// Reads the instances now and at each change, forever.
 async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>) {
-    let Settings { read, policy, prefer, .. } = settings;
+    let Settings {
+        read,
+        policy,
+        prefer,
+        ..
+    } = settings;
     let own_place = match prefer {
         Prefer::Any => Instance::default(),
         _ => place_of_agent(&read.transport, &known).await,
     };
     let (open_max, slow_start) = (OPEN_MAX, Duration::ZERO);
-    let settings = SelectionSettings { policy, prefer, own: own_place, open_max, slow_start };
+    let settings = SelectionSettings {
+        policy,
+        prefer,
+        own: own_place,
+        open_max,
+        slow_start,
+    };
     let empty = Arc::new(Selection::new(settings));
     known.send_if_modified(|known| {
         if !known.selection.is_known {
@@ -396,7 +455,10 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>)
         let rows = match changes.next().await {
             Ok(change) => change.value,
             Err(error) if error.status() == Some(403) => {
-                known.send_replace(Known { selection: empty.clone(), error: Some(error) });
+                known.send_replace(Known {
+                    selection: empty.clone(),
+                    error: Some(error),
+                });
                 sleep(REFUSAL_PAUSE).await;
                 // The old watch would not repeat the answer that it gave before the refusal.
                 changes = read.clone().watch();
@@ -411,7 +473,10 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>)
         let left = left_nodes(&transport, missing).await;
         known.send_modify(|known| {
             let selection = Arc::new(known.selection.follow(&rows, &left, began.elapsed()));
-            *known = Known { selection, error: None };
+            *known = Known {
+                selection,
+                error: None,
+            };
         });
         sleep(UPDATE_PAUSE).await;
     }
@@ -431,10 +496,20 @@ async fn left_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<
 
 /// The node, the zone and the region of the agent.
 async fn place_of_agent(transport: &Transport, known: &watch::Sender<Known>) -> Instance {
-    let node = next(&mut Agent(transport).itself().watch(), known).await.config.node_name;
-    let row = next(&mut Catalog(transport).node(&node).watch(), known).await.node;
+    let node = next(&mut Agent(transport).itself().watch(), known)
+        .await
+        .config
+        .node_name;
+    let row = next(&mut Catalog(transport).node(&node).watch(), known)
+        .await
+        .node;
     let Locality { region, zone } = row.and_then(|row| row.locality).unwrap_or_default();
-    Instance { node, region, zone, ..Instance::default() }
+    Instance {
+        node,
+        region,
+        zone,
+        ..Instance::default()
+    }
 }
 
 /// The next value. Errors are kept for those who wait, and the watch tries again.

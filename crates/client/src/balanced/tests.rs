@@ -34,8 +34,10 @@ impl Catalog {
             let mut row = CheckServiceNode::default();
             (row.node.node, row.node.address) = (node.to_owned(), node.to_owned());
             (row.service.id, row.service.port) = ("web".to_owned(), 80);
-            row.node.locality =
-                Some(Locality { region: "r".into(), zone: node.split_at(1).0.into() });
+            row.node.locality = Some(Locality {
+                region: "r".into(),
+                zone: node.split_at(1).0.into(),
+            });
             row.checks.push(tribune_api::health::HealthCheck {
                 status: status.to_owned(),
                 ..Default::default()
@@ -62,9 +64,16 @@ impl Catalog {
         if request.line.contains("/node-services/b0") {
             return respond(200, 5, r#"{"Node":{"Locality":{"Region":"r","Zone":"b"}}}"#);
         }
-        let last = request.line.split_once("index=").map_or(0, |(_, index)| index.parse().unwrap());
+        let last = request
+            .line
+            .split_once("index=")
+            .map_or(0, |(_, index)| index.parse().unwrap());
         let mut changes = self.0.subscribe();
-        let (index, rows) = changes.wait_for(|(index, _)| *index > last).await.unwrap().clone();
+        let (index, rows) = changes
+            .wait_for(|(index, _)| *index > last)
+            .await
+            .unwrap()
+            .clone();
         respond(200, index, to_json(&rows, Layout::Compact))
     }
 }
@@ -91,10 +100,21 @@ async fn next_addresses(web: &BalancedService, count: usize) -> Vec<String> {
 async fn instances_get_requests_in_turn_while_they_come_and_go() {
     let catalog = Catalog::new(&["a", "b", "c critical"]);
     let fake = catalog.fake().await;
-    let web = fake.client().balanced("web").tag("v1").tag("v2").filter("Service.Port == 80");
-    assert_eq!(next_addresses(&web, 4).await, ["a:80", "a:80", "b:80", "b:80"]);
+    let web = fake
+        .client()
+        .balanced("web")
+        .tag("v1")
+        .tag("v2")
+        .filter("Service.Port == 80");
+    assert_eq!(
+        next_addresses(&web, 4).await,
+        ["a:80", "a:80", "b:80", "b:80"]
+    );
     let query = "tag=v1&tag=v2&filter=Service.Port%20%3D%3D%2080";
-    assert_eq!(fake.lines()[0], format!("GET /v1/health/service/web?{query}"));
+    assert_eq!(
+        fake.lines()[0],
+        format!("GET /v1/health/service/web?{query}")
+    );
     catalog.set(&["a", "b", "c"]);
     follows(&web, 3).await;
     assert_eq!(next_addresses(&web, 3).await, ["a:80", "b:80", "c:80"]);
@@ -111,11 +131,17 @@ async fn an_unreachable_instance_is_avoided_until_its_time_is_over() {
     tokio::time::pause();
     first.report(RequestResult::Unreachable);
     let others = next_addresses(&web.clone(), 4).await;
-    assert!(others.iter().all(|other| *other != first.address()), "{others:?}");
+    assert!(
+        others.iter().all(|other| *other != first.address()),
+        "{others:?}"
+    );
     // It gets one request at a time until it works.
     drop(first);
     tokio::time::advance(Duration::from_secs(1)).await;
-    assert_eq!(next_addresses(&web, 4).await, ["a:80", "a:80", "b:80", "b:80"]);
+    assert_eq!(
+        next_addresses(&web, 4).await,
+        ["a:80", "a:80", "b:80", "b:80"]
+    );
 }
 
 #[tokio::test]
@@ -126,7 +152,10 @@ async fn an_instance_with_fewer_requests_under_way_gets_the_next() {
     for _ in 0..1000 {
         open.push(soon(web.pick()).await.unwrap());
     }
-    let of_a = open.iter().filter(|instance| instance.address() == "a:80").count();
+    let of_a = open
+        .iter()
+        .filter(|instance| instance.address() == "a:80")
+        .count();
     assert!((450..550).contains(&of_a), "{of_a}");
 }
 
@@ -144,7 +173,11 @@ async fn a_key_stays_at_its_instance() {
     all.sort();
     all.dedup();
     assert_eq!(all, ["a:80", "b:80", "c:80"]);
-    let queries = fake.lines().iter().filter(|line| !line.contains("index=")).count();
+    let queries = fake
+        .lines()
+        .iter()
+        .filter(|line| !line.contains("index="))
+        .count();
     assert_eq!(queries, 1, "all keys share one query");
 }
 
@@ -152,7 +185,10 @@ async fn a_key_stays_at_its_instance() {
 async fn instances_in_the_zone_of_the_agent_come_first() {
     let fake = Catalog::new(&["a1", "b1", "b2"]).fake().await;
     let web = fake.client().balanced("web").prefer(Prefer::Zone);
-    assert_eq!(next_addresses(&web, 4).await, ["b1:80", "b1:80", "b2:80", "b2:80"]);
+    assert_eq!(
+        next_addresses(&web, 4).await,
+        ["b1:80", "b1:80", "b2:80", "b2:80"]
+    );
 }
 
 /// Sends a request whose first attempts have these results, and returns where it was sent.
@@ -172,11 +208,17 @@ async fn a_request_is_repeated_at_other_instances_if_that_is_safe() {
     let fake = Catalog::new(&["a", "b", "c", "d"]).fake().await;
     let web = fake.client().balanced("web");
     let refused = || Failure::unreachable(io::Error::from(Errno::CONNREFUSED));
-    assert_eq!(attempts(&web, vec![Failure::repeatable("503"), refused()]).await, (Ok(()), 3));
+    assert_eq!(
+        attempts(&web, vec![Failure::repeatable("503"), refused()]).await,
+        (Ok(()), 3)
+    );
     let (sent, count) = attempts(&web, vec![Failure::from(io::Error::other("it broke off"))]).await;
     assert_eq!(count, 1);
     let error = sent.unwrap_err();
-    assert!(error.starts_with("\"web\" at ") && error.ends_with(":80: it broke off"), "{error}");
+    assert!(
+        error.starts_with("\"web\" at ") && error.ends_with(":80: it broke off"),
+        "{error}"
+    );
     let (sent, count) = attempts(&web, (0..9).map(|_| refused()).collect()).await;
     assert_eq!(count, INSTANCES_MAX);
     assert!(sent.unwrap_err().contains("Connection refused"));
@@ -189,8 +231,9 @@ async fn requests_can_be_sent_from_tasks() {
     let web = fake.client().balanced("web");
     let sending = tokio::spawn(async move {
         let parse = |address: String| async move {
-            let (_, port) =
-                address.split_once(':').ok_or_else(|| Failure::repeatable("no port"))?;
+            let (_, port) = address
+                .split_once(':')
+                .ok_or_else(|| Failure::repeatable("no port"))?;
             Ok(port.parse::<u16>()?)
         };
         web.request(parse).await
@@ -203,8 +246,11 @@ async fn if_all_instances_fail_each_is_tried_once() {
     let fake = Catalog::new(&["a", "b"]).fake().await;
     let web = fake.client().balanced("web");
     for _ in 0..3 {
-        let (sent, count) =
-            attempts(&web, vec![Failure::unreachable("1"), Failure::repeatable("2")]).await;
+        let (sent, count) = attempts(
+            &web,
+            vec![Failure::unreachable("1"), Failure::repeatable("2")],
+        )
+        .await;
         assert_eq!(count, 2);
         assert!(sent.unwrap_err().ends_with(":80: 2"));
     }
@@ -213,23 +259,39 @@ async fn if_all_instances_fail_each_is_tried_once() {
 #[tokio::test]
 async fn an_instance_that_never_answers_does_not_hold_a_request() {
     let fake = Catalog::new(&["a"]).fake().await;
-    let web = fake.client().balanced("web").attempt_timeout(Duration::from_secs(2));
+    let web = fake
+        .client()
+        .balanced("web")
+        .attempt_timeout(Duration::from_secs(2));
     follows(&web, 1).await;
     tokio::time::pause();
-    let error = web.request(|_| pending::<Result<(), Failure>>()).await.unwrap_err();
+    let error = web
+        .request(|_| pending::<Result<(), Failure>>())
+        .await
+        .unwrap_err();
     assert_eq!(error.to_string(), "\"web\" at a:80: no answer within 2s");
 }
 
 #[tokio::test]
 async fn an_instance_that_hangs_is_avoided_if_the_request_may_be_repeated() {
     let fake = Catalog::new(&["a", "b"]).fake().await;
-    let web = fake.client().balanced("web").attempt_timeout(Duration::from_secs(2)).repeatable();
+    let web = fake
+        .client()
+        .balanced("web")
+        .attempt_timeout(Duration::from_secs(2))
+        .repeatable();
     follows(&web, 2).await;
     tokio::time::pause();
     let mut first = None;
     let answer = web.request(|address| {
         let is_hanging = *first.get_or_insert_with(|| address.clone()) == address;
-        async move { if is_hanging { pending().await } else { Ok(address) } }
+        async move {
+            if is_hanging {
+                pending().await
+            } else {
+                Ok(address)
+            }
+        }
     });
     let answer = answer.await.unwrap();
     assert_ne!(Some(answer), first);
@@ -255,7 +317,10 @@ async fn a_service_without_an_instance_for_the_request_is_named() {
     let fake = catalog.fake().await;
     let web = fake.client().balanced("web");
     let error = soon(web.pick()).await.unwrap_err();
-    assert_eq!(error.to_string(), "no instance of \"web\": none passes its checks");
+    assert_eq!(
+        error.to_string(),
+        "no instance of \"web\": none passes its checks"
+    );
     assert!(matches!(error, Error::NoInstance { service, .. } if service == "web"));
     catalog.set(&["a warning"]);
     follows(&web, 1).await;
@@ -264,7 +329,10 @@ async fn a_service_without_an_instance_for_the_request_is_named() {
         open.push(web.pick().await.unwrap());
     }
     let error = web.pick().await.unwrap_err();
-    assert_eq!(error.to_string(), "no instance of \"web\": all have 1024 requests in flight");
+    assert_eq!(
+        error.to_string(),
+        "no instance of \"web\": all have 1024 requests in flight"
+    );
     open.pop();
     assert_eq!(web.pick().await.unwrap().address(), "a:80");
 }
@@ -276,7 +344,9 @@ async fn the_last_known_instances_stay_while_the_agent_is_unreachable() {
     follows(&web, 2).await;
     drop(fake);
     let mut known = web.shared.known.subscribe();
-    soon(known.wait_for(|known| known.error.is_some())).await.unwrap();
+    soon(known.wait_for(|known| known.error.is_some()))
+        .await
+        .unwrap();
     assert_eq!(next_addresses(&web, 2).await, ["a:80", "b:80"]);
 }
 
@@ -302,11 +372,15 @@ async fn the_last_known_instances_do_not_count_while_the_token_is_refused() {
     let mut known = web.shared.known.subscribe();
 
     refuses.send_replace(true);
-    soon(known.wait_for(|known| known.error.is_some())).await.unwrap();
+    soon(known.wait_for(|known| known.error.is_some()))
+        .await
+        .unwrap();
     assert_eq!(soon(web.pick()).await.unwrap_err().status(), Some(403));
 
     refuses.send_replace(false);
-    soon(known.wait_for(|known| known.error.is_none())).await.unwrap();
+    soon(known.wait_for(|known| known.error.is_none()))
+        .await
+        .unwrap();
     assert_eq!(next_addresses(&web, 1).await, ["a:80"]);
 }
 
@@ -317,13 +391,22 @@ async fn a_request_waits_a_limited_time_for_the_first_instances() {
     let error = fake.client().balanced("web").pick().await.unwrap_err();
     assert!(error.is_transient(), "{error}");
     let client = Client::new(Config::new("127.0.0.1:1")).unwrap();
-    assert!(client.balanced("web").pick().await.unwrap_err().is_transient());
+    assert!(
+        client
+            .balanced("web")
+            .pick()
+            .await
+            .unwrap_err()
+            .is_transient()
+    );
 }
 
 #[tokio::test]
 async fn a_refusal_by_the_agent_is_returned_at_once() {
     let fake = Fake::script(vec![respond(400, 0, "Failed to create boolean expression")]).await;
-    let error = soon(fake.client().balanced("web").filter("(").pick()).await.unwrap_err();
+    let error = soon(fake.client().balanced("web").filter("(").pick())
+        .await
+        .unwrap_err();
     assert_eq!(error.status(), Some(400));
 }
 
@@ -345,7 +428,12 @@ async fn the_task_ends_with_the_last_handle() {
 #[test]
 fn a_new_task_follows_the_instances_if_the_first_ended_with_its_runtime() {
     let agent = tokio::runtime::Runtime::new().unwrap();
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap()
+    };
     let catalog = Catalog::new(&["a"]);
     let fake = agent.block_on(catalog.fake());
     let web = fake.client().balanced("web");

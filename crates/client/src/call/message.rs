@@ -13,9 +13,17 @@ use crate::config::Token;
 use crate::error::Error;
 
 /// Escapes a path. A slash stays, since keys are made of segments.
-const PATH: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
-const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const PATH: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'/');
+const QUERY: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// A request, without the settings that all requests of a client share.
 #[derive(Clone, Debug)]
@@ -36,7 +44,15 @@ impl Call {
     pub fn new(method: &'static str, route: &str, name: impl AsRef<[u8]>) -> Self {
         let path = format!("{route}{}", percent_encode(name.as_ref(), PATH));
         let (query, body, token) = (Vec::new(), Bytes::new(), None);
-        Call { method, path, query, body, token, wait: None, time_max: None }
+        Call {
+            method,
+            path,
+            query,
+            body,
+            token,
+            wait: None,
+            time_max: None,
+        }
     }
 
     pub fn with(mut self, name: &'static str, value: impl Display) -> Self {
@@ -91,8 +107,10 @@ impl Reply {
     }
 
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        serde_json::from_slice(&self.body)
-            .map_err(|error| Error::Decode { path: self.path.clone(), cause: error.into() })
+        serde_json::from_slice(&self.body).map_err(|error| Error::Decode {
+            path: self.path.clone(),
+            cause: error.into(),
+        })
     }
 }
 
@@ -110,7 +128,11 @@ pub(crate) fn list<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
 
 /// A list that answers 404 when it is empty.
 pub(crate) fn list_or_missing<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
-    if reply.status == 404 { Ok(Vec::new()) } else { list(reply) }
+    if reply.status == 404 {
+        Ok(Vec::new())
+    } else {
+        list(reply)
+    }
 }
 
 /// The only element of a list; none for an empty one or a 404.
@@ -120,7 +142,11 @@ pub(crate) fn first<T: DeserializeOwned>(reply: Reply) -> Result<Option<T>, Erro
 
 /// A value, or none for a 404 or `null`.
 pub(crate) fn optional<T: DeserializeOwned>(reply: Reply) -> Result<Option<T>, Error> {
-    if reply.status == 404 { Ok(None) } else { json(reply) }
+    if reply.status == 404 {
+        Ok(None)
+    } else {
+        json(reply)
+    }
 }
 
 pub(crate) fn nothing(reply: Reply) -> Result<(), Error> {

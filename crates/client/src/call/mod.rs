@@ -51,7 +51,11 @@ pub struct Read<T> {
 
 impl<T> Read<T> {
     pub(crate) fn new(transport: &Transport, call: Call, decode: Decode<T>) -> Self {
-        Read { transport: transport.clone(), call, decode }
+        Read {
+            transport: transport.clone(),
+            call,
+            decode,
+        }
     }
 
     /// Any option of the route that has no method of its own. It may be given more than once.
@@ -201,7 +205,10 @@ impl<T> Read<T> {
     pub async fn answer(self) -> Result<Answer<T>, Error> {
         let reply = self.transport.send(&self.call).await?;
         let meta = reply.meta.clone();
-        Ok(Answer { value: (self.decode)(reply)?, meta })
+        Ok(Answer {
+            value: (self.decode)(reply)?,
+            meta,
+        })
     }
 
     /// The value now and each time it changes.
@@ -296,13 +303,21 @@ mod tests {
 
     #[test]
     fn names_are_escaped_and_slashes_kept() {
-        let call = Call::new("GET", "/v1/kv/", "a b/ü?#").with("separator", "/&").with_bare("keys");
-        assert_eq!(call.path_and_query(), "/v1/kv/a%20b/%C3%BC%3F%23?separator=%2F%26&keys");
+        let call = Call::new("GET", "/v1/kv/", "a b/ü?#")
+            .with("separator", "/&")
+            .with_bare("keys");
+        assert_eq!(
+            call.path_and_query(),
+            "/v1/kv/a%20b/%C3%BC%3F%23?separator=%2F%26&keys"
+        );
     }
 
     #[test]
     fn a_key_need_not_be_text() {
-        assert_eq!(Call::new("GET", "/v1/kv/", [0xff, 0x61]).path, "/v1/kv/%FFa");
+        assert_eq!(
+            Call::new("GET", "/v1/kv/", [0xff, 0x61]).path,
+            "/v1/kv/%FFa"
+        );
     }
 
     #[test]

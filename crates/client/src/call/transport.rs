@@ -44,7 +44,9 @@ impl Transport {
             true => Some(config_of_api(&config.tls_files, !config.tls_skip_verify)),
             false => None,
         };
-        let tls = tls.transpose().map_err(|error| Error::Invalid(error.to_string()))?;
+        let tls = tls
+            .transpose()
+            .map_err(|error| Error::Invalid(error.to_string()))?;
 
         let proxy = match &endpoint {
             Endpoint::Tcp { host, .. } => proxies.find(endpoint.is_tls(), host, endpoint.port())?,
@@ -62,7 +64,11 @@ impl Transport {
         let server_name = config.tls_files.server_name.clone().unwrap_or_default();
         let pool = Pool::new(endpoint, tls.map(Arc::new), server_name, proxy);
         Transport {
-            shared: Arc::new(Shared { pool, config, last_denial: None.into() }),
+            shared: Arc::new(Shared {
+                pool,
+                config,
+                last_denial: None.into(),
+            }),
             token_file: None,
             timeouts: Timeouts::default(),
         }
@@ -91,7 +97,10 @@ impl Transport {
     ) -> BoxFuture<'a, Result<Reply, Error>> {
         Box::pin(async move {
             let (target, request) = self.request(&self.with_defaults(call))?;
-            let sending = self.shared.pool.upload(request.map(|_| body), self.timeouts.connect);
+            let sending = self
+                .shared
+                .pool
+                .upload(request.map(|_| body), self.timeouts.connect);
             self.reply(call, &target, sending).await
         })
     }
@@ -113,9 +122,13 @@ impl Transport {
         call: &Call,
     ) -> Result<(Connection, Response<Incoming>), Error> {
         let (target, request) = self.request(&self.with_defaults(call))?;
-        let opening = self.shared.pool.open(request.map(request_body), self.timeouts.connect);
+        let opening = self
+            .shared
+            .pool
+            .open(request.map(request_body), self.timeouts.connect);
         let opened = timeout(self.timeouts.answer, opening).await;
-        self.answered(call, &target, opened).inspect(|(_, answer)| self.note_denial(answer))
+        self.answered(call, &target, opened)
+            .inspect(|(_, answer)| self.note_denial(answer))
     }
 
     fn note_denial<T>(&self, answer: &Response<T>) {
@@ -123,7 +136,9 @@ impl Transport {
             && let Ok(mut last) = self.shared.last_denial.lock()
         {
             let reason = answer.headers().get(tribune_api::acl::REASON_HEADER);
-            *last = reason.and_then(|text| text.to_str().ok()).map(str::to_owned);
+            *last = reason
+                .and_then(|text| text.to_str().ok())
+                .map(str::to_owned);
         }
     }
 
@@ -182,7 +197,12 @@ impl Transport {
 
     async fn send_once(&self, call: &Call) -> Result<Reply, Error> {
         let (target, request) = self.request(call)?;
-        self.reply(call, &target, self.shared.pool.send(request, self.timeouts.connect)).await
+        self.reply(
+            call,
+            &target,
+            self.shared.pool.send(request, self.timeouts.connect),
+        )
+        .await
     }
 
     async fn reply(
@@ -198,7 +218,12 @@ impl Transport {
         let answer = self.answered(call, target, sent)?;
         self.note_denial(&answer);
         let (status, meta) = (answer.status().as_u16(), meta(answer.headers()));
-        Ok(Reply { status, path: call.path.clone(), body: answer.into_body(), meta })
+        Ok(Reply {
+            status,
+            path: call.path.clone(),
+            body: answer.into_body(),
+            meta,
+        })
     }
 
     fn request(&self, call: &Call) -> Result<(String, Request<Full<bytes::Bytes>>), Error> {
@@ -213,13 +238,19 @@ impl Transport {
             .method(call.method)
             .uri(uri)
             .header(HOST, endpoint.authority())
-            .header(USER_AGENT, concat!("tribune-client/", env!("CARGO_PKG_VERSION")));
+            .header(
+                USER_AGENT,
+                concat!("tribune-client/", env!("CARGO_PKG_VERSION")),
+            );
         if let Some(authorization) = proxy.and_then(Proxy::authorization) {
             request = request.header(PROXY_AUTHORIZATION, authorization);
         }
         let of_file = self.token_file.as_ref().and_then(|file| file.token());
-        if let Some(token) =
-            call.token.as_ref().or(of_file.as_ref()).or(self.shared.config.token.as_ref())
+        if let Some(token) = call.token.as_ref().or(of_file.as_ref()).or(self
+            .shared
+            .config
+            .token
+            .as_ref())
         {
             request = request.header("X-Consul-Token", token.header()?);
         }
@@ -229,14 +260,21 @@ impl Transport {
         // The error leaves out the cause, which could quote the token.
         match request.body(Full::new(call.body.clone())) {
             Ok(request) => Ok((target, request)),
-            Err(_) => Err(Error::Invalid(format!("{:?} does not form a valid request", call.path))),
+            Err(_) => Err(Error::Invalid(format!(
+                "{:?} does not form a valid request",
+                call.path
+            ))),
         }
     }
 }
 
 impl fmt::Debug for Transport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "Client {{ address: {:?}, .. }}", self.shared.config.address)
+        write!(
+            out,
+            "Client {{ address: {:?}, .. }}",
+            self.shared.config.address
+        )
     }
 }
 

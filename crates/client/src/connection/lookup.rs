@@ -24,7 +24,10 @@ pub(super) async fn unless_remembered(
     authority: String,
     lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
 ) -> io::Result<Vec<SocketAddr>> {
-    let (slow, began) = (|| SLOW.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+    let (slow, began) = (
+        || SLOW.lock().unwrap_or_else(PoisonError::into_inner),
+        Instant::now(),
+    );
     if let Some((_, addresses)) = slow().get(&authority).filter(|(until, _)| began < *until) {
         return Ok(addresses.clone());
     }
@@ -52,9 +55,15 @@ mod tests {
                 advance(Duration::from_secs(seconds)).await;
                 Ok(vec![([127, 0, 0, 1], port).into()])
             };
-            unless_remembered("slow.test:1".to_owned(), lookup).await.unwrap()[0].port()
+            unless_remembered("slow.test:1".to_owned(), lookup)
+                .await
+                .unwrap()[0]
+                .port()
         };
-        assert_eq!([find(1, 0).await, find(2, 5).await, find(3, 5).await], [1, 2, 2]);
+        assert_eq!(
+            [find(1, 0).await, find(2, 5).await, find(3, 5).await],
+            [1, 2, 2]
+        );
         advance(KEPT_TIME).await;
         assert_eq!(find(4, 0).await, 4);
     }

@@ -64,12 +64,20 @@ impl Pool {
         server_name: String,
         proxy: Option<Proxy>,
     ) -> Self {
-        Pool { endpoint, tls, server_name, proxy, idle: Mutex::default() }
+        Pool {
+            endpoint,
+            tls,
+            server_name,
+            proxy,
+            idle: Mutex::default(),
+        }
     }
 
     /// The proxy that reads the requests itself: each names the agent, and the user of the proxy.
     pub(crate) fn forwarding_proxy(&self) -> Option<&Proxy> {
-        self.proxy.as_ref().filter(|proxy| proxy.kind != ProxyKind::Socks5 && self.tls.is_none())
+        self.proxy
+            .as_ref()
+            .filter(|proxy| proxy.kind != ProxyKind::Socks5 && self.tls.is_none())
     }
 
     /// One request and its whole answer. A new connection may take `connect_time_max`.
@@ -191,7 +199,9 @@ impl Pool {
                 (Box::new(stream), "localhost")
             }
         };
-        let Some(tls) = &self.tls else { return handshake(stream).await };
+        let Some(tls) = &self.tls else {
+            return handshake(stream).await;
+        };
         let names = [self.server_name.as_str(), host];
         let shaking = shake(tls.clone(), &names, stream);
         let late = |elapsed| Cause::late("TLS handshake timeout", elapsed);
@@ -258,5 +268,8 @@ async fn handshake(stream: Box<dyn Stream>) -> Result<Connection, Cause> {
     let mut tasks = JoinSet::new();
     // The caller has the error from the sender.
     tasks.spawn(driver.map(drop).boxed());
-    Ok(Connection { sender, _driver: tasks })
+    Ok(Connection {
+        sender,
+        _driver: tasks,
+    })
 }

@@ -84,7 +84,9 @@ async fn send_and_read(
             body.map_err(|_| format!("its response is incomplete, or longer than {bytes} bytes"))?;
         Ok(Response::from_parts(head, body.to_bytes()))
     };
-    timeout(time, exchange).await.map_err(|_| format!("no answer within {time:?}"))?
+    timeout(time, exchange)
+        .await
+        .map_err(|_| format!("no answer within {time:?}"))?
 }
 
 /// Like [`send`], for a caller that limits the time and the body itself.
@@ -104,7 +106,10 @@ fn open_with(
     tls: Option<Arc<ClientConfig>>,
 ) -> BoxFuture<'static, Result<Exchange, Failure>> {
     Box::pin(async move {
-        let Connection { mut sender, _driver: driver } = connect(&mut request, tls).await?;
+        let Connection {
+            mut sender,
+            _driver: driver,
+        } = connect(&mut request, tls).await?;
         let response = sender.send_request(request.map(request_body)).await?;
         Ok(Exchange { response, driver })
     })
@@ -116,8 +121,11 @@ fn is_https(request: &Request<Full<Bytes>>) -> bool {
 
 /// A segment of a path, or a part of a query.
 pub fn encoded(text: &str) -> String {
-    const ESCAPED: &AsciiSet =
-        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
@@ -129,7 +137,9 @@ pub fn query(fields: &[(&str, &str)]) -> String {
 
 /// The pause that a server asks for, up to five minutes.
 pub fn retry_after(headers: &hyper::HeaderMap) -> Duration {
-    let seconds = headers.get("retry-after").and_then(|it| it.to_str().ok()?.parse().ok());
+    let seconds = headers
+        .get("retry-after")
+        .and_then(|it| it.to_str().ok()?.parse().ok());
     Duration::from_secs(seconds.unwrap_or(0).min(300))
 }
 
@@ -162,9 +172,16 @@ async fn connect(
     let url = request.uri().clone();
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let tls = config.is_some();
-    let endpoint =
-        Endpoint::Tcp { host: host.to_owned(), port: url.port_u16(), prefix: String::new(), tls };
-    let route = request.extensions_mut().remove::<Route>().unwrap_or_default();
+    let endpoint = Endpoint::Tcp {
+        host: host.to_owned(),
+        port: url.port_u16(),
+        prefix: String::new(),
+        tls,
+    };
+    let route = request
+        .extensions_mut()
+        .remove::<Route>()
+        .unwrap_or_default();
     let proxy = if route.proxy_url.is_empty() {
         let proxies = Proxies::from_lookup(|name| variable(name).filter(|_| !route.skips_proxy));
         proxies.find(tls, host, endpoint.port())?
@@ -173,8 +190,12 @@ async fn connect(
     };
     let pool = Pool::new(endpoint, config, route.server_name, proxy);
     let headers = request.headers_mut();
-    headers.entry(HOST).or_insert(pool.endpoint.authority().parse()?);
-    headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(&OWN_USER_AGENT));
+    headers
+        .entry(HOST)
+        .or_insert(pool.endpoint.authority().parse()?);
+    headers
+        .entry(USER_AGENT)
+        .or_insert(HeaderValue::from_static(&OWN_USER_AGENT));
     if let Some(authorization) = pool.forwarding_proxy().and_then(Proxy::authorization) {
         headers.insert(PROXY_AUTHORIZATION, authorization.parse()?);
     }

@@ -56,7 +56,11 @@ impl Proxies {
         let either = |name: &str| read(name).or_else(|| read(&name.to_lowercase()));
         // In a CGI program the first one is a header of the client.
         let is_cgi = read("REQUEST_METHOD").is_some();
-        let http = if is_cgi { read("http_proxy") } else { either("HTTP_PROXY") };
+        let http = if is_cgi {
+            read("http_proxy")
+        } else {
+            either("HTTP_PROXY")
+        };
         Proxies {
             http: http.unwrap_or_default(),
             https: either("HTTPS_PROXY").unwrap_or_default(),
@@ -69,8 +73,11 @@ impl Proxies {
     /// # Errors
     /// The variable is not the address of a proxy.
     pub(crate) fn find(&self, tls: bool, host: &str, port: u16) -> Result<Option<Proxy>, Error> {
-        let (name, url) =
-            if tls { ("HTTPS_PROXY", &self.https) } else { ("HTTP_PROXY", &self.http) };
+        let (name, url) = if tls {
+            ("HTTPS_PROXY", &self.https)
+        } else {
+            ("HTTP_PROXY", &self.http)
+        };
         if url.is_empty() || is_excluded(&self.excluded, host, port) {
             return Ok(None);
         }
@@ -93,30 +100,36 @@ fn is_excluded(excluded: &str, host: &str, port: u16) -> bool {
     if host == "localhost" || ip.is_some_and(|ip| ip.to_canonical().is_loopback()) {
         return true;
     }
-    excluded.split(',').map(|entry| entry.trim().to_lowercase()).any(|entry| {
-        if entry == "*" {
-            return true;
-        }
-        if let (Some(ip), Ok(network)) = (ip, entry.parse::<IpNet>()) {
-            return network.contains(&ip);
-        }
-        // `*.a.com` is another way to write `.a.com`.
-        let entry = entry.strip_prefix('*').filter(|rest| rest.starts_with('.')).unwrap_or(&entry);
-        let (name, entry_port) = split_authority(entry);
-        let entry_port = entry_port.and_then(|port| port.parse::<u16>().ok());
-        if entry_port.is_some_and(|entry_port| entry_port != port) {
-            return false;
-        }
-        match (ip, name.strip_prefix('.')) {
-            _ if name.is_empty() => false,
-            (Some(ip), _) => name.parse() == Ok(ip),
-            // Only what is below it.
-            (None, Some(_)) => host.ends_with(name),
-            (None, None) => {
-                host.strip_suffix(name).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    excluded
+        .split(',')
+        .map(|entry| entry.trim().to_lowercase())
+        .any(|entry| {
+            if entry == "*" {
+                return true;
             }
-        }
-    })
+            if let (Some(ip), Ok(network)) = (ip, entry.parse::<IpNet>()) {
+                return network.contains(&ip);
+            }
+            // `*.a.com` is another way to write `.a.com`.
+            let entry = entry
+                .strip_prefix('*')
+                .filter(|rest| rest.starts_with('.'))
+                .unwrap_or(&entry);
+            let (name, entry_port) = split_authority(entry);
+            let entry_port = entry_port.and_then(|port| port.parse::<u16>().ok());
+            if entry_port.is_some_and(|entry_port| entry_port != port) {
+                return false;
+            }
+            match (ip, name.strip_prefix('.')) {
+                _ if name.is_empty() => false,
+                (Some(ip), _) => name.parse() == Ok(ip),
+                // Only what is below it.
+                (None, Some(_)) => host.ends_with(name),
+                (None, None) => host
+                    .strip_suffix(name)
+                    .is_some_and(|rest| rest.is_empty() || rest.ends_with('.')),
+            }
+        })
 }
 
 /// One proxy.
@@ -165,12 +178,20 @@ impl Proxy {
             Token::new(format!("{}:{}", text(name), text(password)))
         };
         let auth = user.map(decoded);
-        (!host.is_empty()).then(|| Proxy { kind, host: host.to_owned(), port, auth })
+        (!host.is_empty()).then(|| Proxy {
+            kind,
+            host: host.to_owned(),
+            port,
+            auth,
+        })
     }
 
     /// The header for an HTTP proxy with a user.
     pub(crate) fn authorization(&self) -> Option<String> {
-        let auth = self.auth.as_ref().filter(|_| self.kind != ProxyKind::Socks5)?;
+        let auth = self
+            .auth
+            .as_ref()
+            .filter(|_| self.kind != ProxyKind::Socks5)?;
         Some(format!("Basic {}", STANDARD.encode(auth.secret())))
     }
 
@@ -179,7 +200,10 @@ impl Proxy {
         let place = format!("http://{}", host_and_port(&self.host, self.port));
         let uri = |text: &str| text.parse::<Uri>().map_err(|error| error.to_string());
         let mut socks = SocksV5::new(uri(&place)?, HttpConnector::new());
-        let auth = self.auth.as_ref().and_then(|auth| auth.secret().split_once(':'));
+        let auth = self
+            .auth
+            .as_ref()
+            .and_then(|auth| auth.secret().split_once(':'));
         if let Some((user, password)) = auth {
             socks = socks.with_auth(user.to_owned(), password.to_owned());
         }
@@ -205,12 +229,16 @@ impl Proxy {
         if let Some(authorization) = self.authorization() {
             request = request.header(PROXY_AUTHORIZATION, authorization);
         }
-        let request =
-            request.body(request_body(Full::default())).map_err(|error| error.to_string())?;
+        let request = request
+            .body(request_body(Full::default()))
+            .map_err(|error| error.to_string())?;
         let mut opening = pin!(async {
             let response = sender.send_request(request).await?;
             if !response.status().is_success() {
-                return Err(Cause::from(format!("the proxy answers {}", response.status())));
+                return Err(Cause::from(format!(
+                    "the proxy answers {}",
+                    response.status()
+                )));
             }
             Ok(TokioIo::new(upgrade::on(response).await?))
         });
@@ -260,7 +288,11 @@ mod tests {
         assert_eq!(place(true), (ProxyKind::Https, "two".into(), 3));
         let cgi = proxies(&[("REQUEST_METHOD", "GET"), ("HTTP_PROXY", "of.a.client")]);
         assert!(cgi.find(false, "agent", 8500).unwrap().is_none());
-        assert!(proxies(&[("HTTP_PROXY", "ftp://one")]).find(false, "agent", 80).is_err());
+        assert!(
+            proxies(&[("HTTP_PROXY", "ftp://one")])
+                .find(false, "agent", 80)
+                .is_err()
+        );
     }
 
     #[test]
@@ -307,7 +339,11 @@ mod tests {
             ("fd00::/8", "fd00::1", true),
             (",", "agent", false),
         ] {
-            assert_eq!(is_excluded(excluded, host, 8500), expected, "{excluded:?} {host}");
+            assert_eq!(
+                is_excluded(excluded, host, 8500),
+                expected,
+                "{excluded:?} {host}"
+            );
         }
     }
 
@@ -321,11 +357,17 @@ mod tests {
             for (expected, answer) in script {
                 let mut read = vec![0; expected.len()];
                 stream.read_exact(&mut read).await.unwrap();
-                assert_eq!(String::from_utf8_lossy(&read), String::from_utf8_lossy(expected));
+                assert_eq!(
+                    String::from_utf8_lossy(&read),
+                    String::from_utf8_lossy(expected)
+                );
                 stream.write_all(answer).await.unwrap();
             }
         });
-        let proxy = Proxy { port, ..Proxy::parse("http://me:pw@127.0.0.1").unwrap() };
+        let proxy = Proxy {
+            port,
+            ..Proxy::parse("http://me:pw@127.0.0.1").unwrap()
+        };
         (proxy, tasks)
     }
 
@@ -333,7 +375,9 @@ mod tests {
         proxy-authorization: Basic bWU6cHc=\r\n\r\n";
 
     async fn tunnel(proxy: &Proxy) -> Result<TokioIo<upgrade::Upgraded>, Cause> {
-        let stream = TcpStream::connect((proxy.host.as_str(), proxy.port)).await.unwrap();
+        let stream = TcpStream::connect((proxy.host.as_str(), proxy.port))
+            .await
+            .unwrap();
         proxy.open_tunnel(stream, "agent:443").await
     }
 
@@ -355,7 +399,10 @@ mod tests {
             b"HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r\n";
         let (proxy, _server) = scripted(&[(CONNECT, ANSWER)]).await;
         let refused = tunnel(&proxy).await.err().unwrap();
-        assert_eq!(*refused, "the proxy answers 407 Proxy Authentication Required");
+        assert_eq!(
+            *refused,
+            "the proxy answers 407 Proxy Authentication Required"
+        );
     }
 
     /// Source: RFC 1928, RFC 1929.
@@ -364,10 +411,16 @@ mod tests {
         let (proxy, _server) = scripted(&[
             (b"\x05\x01\x02", b"\x05\x02"),
             (b"\x01\x02me\x02pw", b"\x01\x00"),
-            (b"\x05\x01\x00\x03\x05agent\x21\x34", b"\x05\x00\x00\x01\x7f\x00\x00\x01\x00\x01"),
+            (
+                b"\x05\x01\x00\x03\x05agent\x21\x34",
+                b"\x05\x00\x00\x01\x7f\x00\x00\x01\x00\x01",
+            ),
         ])
         .await;
-        let proxy = Proxy { kind: ProxyKind::Socks5, ..proxy };
+        let proxy = Proxy {
+            kind: ProxyKind::Socks5,
+            ..proxy
+        };
         proxy.open_by_socks("agent:8500").await.unwrap();
     }
 

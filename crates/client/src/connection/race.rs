@@ -22,8 +22,11 @@ pub async fn connect(
 ) -> Result<TcpStream, Option<(SocketAddr, io::Error)>> {
     let attempt =
         |to: SocketAddr| async move { TcpStream::connect(to).await.map_err(|why| (to, why)) };
-    let (mut rest, mut attempts, mut last) =
-        (alternating(addresses).into_iter(), FuturesUnordered::new(), None);
+    let (mut rest, mut attempts, mut last) = (
+        alternating(addresses).into_iter(),
+        FuturesUnordered::new(),
+        None,
+    );
     loop {
         attempts.extend(rest.next().map(attempt));
         match timeout(NEXT_ADDRESS_AFTER, attempts.next()).await {
@@ -52,7 +55,10 @@ mod tests {
     fn the_families_take_turns() {
         let all =
             ["[::1]:1", "[::1]:2", "127.0.0.1:3", "127.0.0.1:4"].map(|it| it.parse().unwrap());
-        assert_eq!(Vec::from_iter(alternating(all).iter().map(SocketAddr::port)), [1, 3, 2, 4]);
+        assert_eq!(
+            Vec::from_iter(alternating(all).iter().map(SocketAddr::port)),
+            [1, 3, 2, 4]
+        );
     }
 
     #[tokio::test]

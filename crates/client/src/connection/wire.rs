@@ -18,5 +18,6 @@ pub type RequestBody = UnsyncBoxBody<Bytes, io::Error>;
 
 /// Converts a body that is completely in memory.
 pub fn request_body(body: Full<Bytes>) -> RequestBody {
-    body.map_err(|never| -> io::Error { match never {} }).boxed_unsync()
+    body.map_err(|never| -> io::Error { match never {} })
+        .boxed_unsync()
 }

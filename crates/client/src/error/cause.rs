@@ -31,7 +31,11 @@ impl Cause {
         text: impl Into<String>,
         source: impl Into<Box<dyn Error + Send + Sync>>,
     ) -> Cause {
-        Cause { text: text.into(), kind, source: Some(Arc::from(source.into())) }
+        Cause {
+            text: text.into(),
+            kind,
+            source: Some(Arc::from(source.into())),
+        }
     }
 
     /// The time for a part of the request is over.
@@ -41,7 +45,10 @@ impl Cause {
 
     /// The cause with words before its text.
     pub(crate) fn within(self, place: &str) -> Cause {
-        Cause { text: format!("{place}: {}", self.text), ..self }
+        Cause {
+            text: format!("{place}: {}", self.text),
+            ..self
+        }
     }
 
     pub(super) fn kind(&self) -> ErrorKind {
@@ -49,7 +56,9 @@ impl Cause {
     }
 
     pub(super) fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.source.as_deref().map(|source| source as &(dyn Error + 'static))
+        self.source
+            .as_deref()
+            .map(|source| source as &(dyn Error + 'static))
     }
 
     /// Whether the server answered a TLS handshake with something that is not TLS.
@@ -60,7 +69,9 @@ impl Cause {
 
     /// Whether another attempt cannot help, although nothing is wrong with the request.
     pub(super) fn is_forbidden(&self) -> bool {
-        let source = self.source().and_then(|source| source.downcast_ref::<io::Error>());
+        let source = self
+            .source()
+            .and_then(|source| source.downcast_ref::<io::Error>());
         source.is_some_and(|source| source.kind() == io::ErrorKind::PermissionDenied)
     }
 }
@@ -88,7 +99,11 @@ impl Deref for Cause {
 /// A cause that is only a string.
 impl From<String> for Cause {
     fn from(text: String) -> Cause {
-        Cause { text, kind: ErrorKind::Unreadable, source: None }
+        Cause {
+            text,
+            kind: ErrorKind::Unreadable,
+            source: None,
+        }
     }
 }
 
@@ -143,7 +158,9 @@ pub(crate) fn is_tls(error: &(dyn Error + 'static)) -> bool {
 fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     std::iter::successors(Some(error), |error| (*error).source()).find_map(|error| {
         // An IO error does not count its content as a source.
-        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        let inner = error
+            .downcast_ref::<io::Error>()
+            .and_then(io::Error::get_ref);
         error.downcast_ref().or_else(|| inner?.downcast_ref())
     })
 }

@@ -29,7 +29,11 @@ pub enum Error {
     /// effect, unless the kind is [`ErrorKind::NoConnection`].
     ///
     /// Source: transcripts/cli/leave.txt.
-    Transport { method: &'static str, url: String, cause: Cause },
+    Transport {
+        method: &'static str,
+        url: String,
+        cause: Cause,
+    },
     /// The answer does not have the form of this route.
     Decode { path: String, cause: Cause },
     /// The request was not sent: an argument or a setting is not usable.
@@ -41,7 +45,11 @@ pub enum Error {
     /// No instance of a service can take a request now.
     NoInstance { service: String, cause: String },
     /// An instance of a service failed. The request may have taken effect.
-    Instance { service: String, address: String, cause: Cause },
+    Instance {
+        service: String,
+        address: String,
+        cause: Cause,
+    },
 }
 
 /// What went wrong, for programs that handle it.
@@ -172,7 +180,11 @@ impl fmt::Display for Error {
             Error::NoInstance { service, cause } => {
                 write!(out, "no instance of {service:?}: {cause}")
             }
-            Error::Instance { service, address, cause } => {
+            Error::Instance {
+                service,
+                address,
+                cause,
+            } => {
                 write!(out, "{service:?} at {address}: {cause}")
             }
         }
@@ -247,7 +259,10 @@ mod tests {
     #[test]
     fn texts_are_those_of_the_command_line() {
         let status = Error::refusal(500, b"No path to datacenter");
-        assert_eq!(status.to_string(), "Unexpected response code: 500 (No path to datacenter)");
+        assert_eq!(
+            status.to_string(),
+            "Unexpected response code: 500 (No path to datacenter)"
+        );
         let refused = std::io::Error::from(Errno::CONNREFUSED);
         assert_eq!(io_text(&refused), "connection refused");
     }
@@ -267,7 +282,10 @@ mod tests {
             assert!(status(code, body), "{code} {body}");
         }
         let lasting = [
-            (500, "Invalid Session TTL '1s', must be between [10s=24h0m0s]"),
+            (
+                500,
+                "Invalid Session TTL '1s', must be between [10s=24h0m0s]",
+            ),
             (500, "raft apply failed: invalid session \"s\""),
             (500, "No path to datacenter"),
             (501, "feature: not implemented yet"),
@@ -286,12 +304,22 @@ mod tests {
     fn a_cause_is_its_text_and_has_a_source() {
         let of = |errno: Errno| {
             let cause = Cause::from(std::io::Error::from(errno)).within("connect");
-            Error::Transport { method: "Get", url: "u".to_owned(), cause }
+            Error::Transport {
+                method: "Get",
+                url: "u".to_owned(),
+                cause,
+            }
         };
         let error = of(Errno::CONNREFUSED);
-        let source = format!("Connection refused (os error {})", Errno::CONNREFUSED.raw_os_error());
+        let source = format!(
+            "Connection refused (os error {})",
+            Errno::CONNREFUSED.raw_os_error()
+        );
         assert_eq!(error.source().unwrap().to_string(), source);
-        assert_eq!((error.kind(), error.is_transient()), (ErrorKind::NoConnection, true));
+        assert_eq!(
+            (error.kind(), error.is_transient()),
+            (ErrorKind::NoConnection, true)
+        );
         assert!(!of(Errno::ACCESS).is_transient(), "nobody will allow it");
         // As programs do that know only the text.
         match error {
@@ -308,14 +336,22 @@ mod tests {
             }
             other => panic!("{other}"),
         }
-        let undecodable = Error::Decode { path: "/v1/kv/a".to_owned(), cause: "no JSON".into() };
-        assert_eq!(undecodable.to_string(), "cannot read the response from /v1/kv/a: no JSON");
+        let undecodable = Error::Decode {
+            path: "/v1/kv/a".to_owned(),
+            cause: "no JSON".into(),
+        };
+        assert_eq!(
+            undecodable.to_string(),
+            "cannot read the response from /v1/kv/a: no JSON"
+        );
     }
 
     /// A new field would keep such programs from compiling.
     #[test]
     fn programs_can_name_all_fields_of_a_refusal() {
-        let Error::Status { status, body } = Error::refusal(404, b"gone\n") else { panic!() };
+        let Error::Status { status, body } = Error::refusal(404, b"gone\n") else {
+            panic!()
+        };
         assert_eq!((status, body.as_str()), (404, "gone"));
     }
 }

@@ -35,7 +35,12 @@ pub struct EventReader<S> {
 
 impl<S> Default for EventReader<S> {
     fn default() -> Self {
-        EventReader { last_id: String::new(), stream: None, failures: 0, not_before: None }
+        EventReader {
+            last_id: String::new(),
+            stream: None,
+            failures: 0,
+            not_before: None,
+        }
     }
 }
 
@@ -58,7 +63,11 @@ impl<S: EventStream> EventReader<S> {
         })?;
         if let Some(id) = &event.id {
             // A snapshot that fails each time must not reset the pause.
-            self.failures = if event.name == "reset" { self.failures } else { 0 };
+            self.failures = if event.name == "reset" {
+                self.failures
+            } else {
+                0
+            };
             self.last_id.clone_from(id);
         }
         Ok(event)
@@ -81,7 +90,11 @@ impl<S: EventStream> EventReader<S> {
         &mut self,
         open: impl FnOnce(String) -> F,
     ) -> Result<RawEvent, Error> {
-        let broken = |cause: Cause| Error::Transport { method: "Get", url: PATH.to_owned(), cause };
+        let broken = |cause: Cause| Error::Transport {
+            method: "Get",
+            url: PATH.to_owned(),
+            cause,
+        };
         let (stream, parser) = match &mut self.stream {
             Some(stream) => stream,
             none => {

@@ -72,7 +72,11 @@ impl Feed {
     pub fn new(client: &Client, topics: impl IntoIterator<Item = impl AsRef<str>>) -> Feed {
         let with = |call: Call, topic: _| call.with("topic", AsRef::<str>::as_ref(&topic));
         let call = topics.into_iter().fold(Call::new("GET", PATH, ""), with);
-        Feed { client: client.clone(), call, events: EventReader::default() }
+        Feed {
+            client: client.clone(),
+            call,
+            events: EventReader::default(),
+        }
     }
 
     /// Sets `values` or `filter`.
@@ -84,7 +88,10 @@ impl Feed {
     /// ```
     #[must_use]
     pub fn option(self, name: &'static str, value: impl std::fmt::Display) -> Feed {
-        Feed { call: self.call.with(name, value), ..self }
+        Feed {
+            call: self.call.with(name, value),
+            ..self
+        }
     }
 
     /// Begins after an earlier [`Feed::last_id`], after an index, or `now`: without a snapshot.
@@ -161,6 +168,8 @@ impl Feed {
 }
 
 fn decode<T: DeserializeOwned>(data: &str) -> Result<T, Error> {
-    serde_json::from_slice(data.as_bytes())
-        .map_err(|error| Error::Decode { path: PATH.to_owned(), cause: error.into() })
+    serde_json::from_slice(data.as_bytes()).map_err(|error| Error::Decode {
+        path: PATH.to_owned(),
+        cause: error.into(),
+    })
 }

@@ -34,9 +34,17 @@ pub fn is_clean(path: &str) -> bool {
 /// [`Error::Invalid`] if there is no such transaction: only keys have one, and none can wait.
 pub(crate) fn transaction(call: &Call) -> Result<Call, Error> {
     let refused = || Error::Invalid(format!("{:?} cannot be asked for: {SHORTENED}", call.path));
-    let name = call.path.strip_prefix(ROUTE).filter(|name| !name.contains('?'));
-    let key = percent_decode_str(name.ok_or_else(refused)?).decode_utf8().map_err(|_| refused())?;
-    let mut op = KvOp { key: key.into_owned(), ..KvOp::default() };
+    let name = call
+        .path
+        .strip_prefix(ROUTE)
+        .filter(|name| !name.contains('?'));
+    let key = percent_decode_str(name.ok_or_else(refused)?)
+        .decode_utf8()
+        .map_err(|_| refused())?;
+    let mut op = KvOp {
+        key: key.into_owned(),
+        ..KvOp::default()
+    };
     let mut sent = Call::new("PUT", "/v1/txn", "");
     sent.token.clone_from(&call.token);
     let (mut cas, mut lock, mut tree) = (false, None, false);
@@ -65,7 +73,10 @@ pub(crate) fn transaction(call: &Call) -> Result<Call, Error> {
     }
     .to_owned();
     op.value = Base64(call.body.clone());
-    Ok(sent.with_json(&[TxnOp { kv: Some(op), ..TxnOp::default() }]))
+    Ok(sent.with_json(&[TxnOp {
+        kv: Some(op),
+        ..TxnOp::default()
+    }]))
 }
 
 /// The transaction's answer in the form that the request for the key would have had.
@@ -77,10 +88,19 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
     if !matches!(status, 200 | CONFLICT) {
         return Ok(reply);
     }
-    let mut reply = Reply { path: call.path.clone(), ..reply };
+    let mut reply = Reply {
+        path: call.path.clone(),
+        ..reply
+    };
     let (status, body) = match (call.method, outcome(reply.clone())?) {
         ("GET", TxnOutcome::Applied(found)) if !found.is_empty() => {
-            let pair = |result| if let TxnResult::Kv(pair) = result { Some(pair) } else { None };
+            let pair = |result| {
+                if let TxnResult::Kv(pair) = result {
+                    Some(pair)
+                } else {
+                    None
+                }
+            };
             let pairs: Vec<KvPair> = found.into_iter().filter_map(pair).collect();
             (200, Bytes::from(to_json(&pairs, Layout::Compact)))
         }
@@ -112,10 +132,22 @@ mod tests {
 
     #[test]
     fn a_path_that_agents_would_change_is_found() {
-        for kept in ["/v1/kv/", "/v1/kv/a/b/", "/v1/kv/.a/b..", "/v1/kv/a?x=//", "/v1/txn"] {
+        for kept in [
+            "/v1/kv/",
+            "/v1/kv/a/b/",
+            "/v1/kv/.a/b..",
+            "/v1/kv/a?x=//",
+            "/v1/txn",
+        ] {
             assert!(is_clean(kept), "{kept}");
         }
-        for changed in ["/v1/kv/a//b", "/v1/kv//a", "/v1/kv/a/..", "/v1/kv/./a", "/v1/kv/a//"] {
+        for changed in [
+            "/v1/kv/a//b",
+            "/v1/kv//a",
+            "/v1/kv/a/..",
+            "/v1/kv/./a",
+            "/v1/kv/a//",
+        ] {
             assert!(!is_clean(changed), "{changed}");
         }
     }

@@ -25,17 +25,21 @@ impl History<'_> {
     /// The versions, newest first. Options: `limit` (100), and the indexes `before` and `after`.
     #[inline]
     pub fn versions(&self, key: &str) -> Read<Vec<KeyVersion>> {
-        Read::new(self.0, Call::new("GET", ROUTE, key).with_bare("history"), |reply| {
-            rows(reply, |version| version.index > 0)
-        })
+        Read::new(
+            self.0,
+            Call::new("GET", ROUTE, key).with_bare("history"),
+            |reply| rows(reply, |version| version.index > 0),
+        )
     }
 
     /// The keys that differ from what they were at an index. The option `to` ends the range.
     #[inline]
     pub fn diff(&self, key: &str, since_index: u64) -> Read<Vec<KeyDiff>> {
-        Read::new(self.0, Call::new("GET", ROUTE, key).with("diff", since_index), |reply| {
-            rows(reply, |diff| diff.before.is_some() || diff.after.is_some())
-        })
+        Read::new(
+            self.0,
+            Call::new("GET", ROUTE, key).with("diff", since_index),
+            |reply| rows(reply, |diff| diff.before.is_some() || diff.after.is_some()),
+        )
     }
 
     /// What [`History::undo`] would change with the same options. It writes nothing.
@@ -58,7 +62,10 @@ fn rows<T: DeserializeOwned>(reply: Reply, is_history: fn(&T) -> bool) -> Result
     if rows.iter().all(is_history) {
         return Ok(rows);
     }
-    Err(Error::Decode { path, cause: "the agent does not keep a history of keys".into() })
+    Err(Error::Decode {
+        path,
+        cause: "the agent does not keep a history of keys".into(),
+    })
 }
 
 #[cfg(test)]
@@ -71,7 +78,13 @@ mod tests {
         let agent =
             Fake::script(vec![respond(200, 3, r#"[{"Key":"a","ModifyIndex":3}]"#); 2]).await;
         let client = agent.client();
-        assert_eq!(client.history().versions("a").await.unwrap_err().kind(), ErrorKind::Unreadable);
-        assert_eq!(client.history().diff("a", 1).await.unwrap_err().kind(), ErrorKind::Unreadable);
+        assert_eq!(
+            client.history().versions("a").await.unwrap_err().kind(),
+            ErrorKind::Unreadable
+        );
+        assert_eq!(
+            client.history().diff("a", 1).await.unwrap_err().kind(),
+            ErrorKind::Unreadable
+        );
     }
 }

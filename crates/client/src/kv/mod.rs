@@ -40,7 +40,11 @@ impl Kv<'_> {
     /// # Ok(()) }
     /// ```
     pub fn list(&self, prefix: impl AsRef<[u8]>) -> Read<Vec<KvPair>> {
-        Read::new(self.0, Call::new("GET", ROUTE, prefix).with_bare("recurse"), list_or_missing)
+        Read::new(
+            self.0,
+            Call::new("GET", ROUTE, prefix).with_bare("recurse"),
+            list_or_missing,
+        )
     }
 
     /// The names of those keys. A `separator` that is not empty ends each name behind its first
@@ -84,7 +88,11 @@ impl Kv<'_> {
         value: impl Into<Value>,
         modify_index: u64,
     ) -> Write<bool> {
-        Write::new(self.0, set(key, value.into()).with("cas", modify_index), json)
+        Write::new(
+            self.0,
+            set(key, value.into()).with("cas", modify_index),
+            json,
+        )
     }
 
     /// Sets a key and takes its lock for a session. False: another session holds it, or its
@@ -101,7 +109,11 @@ impl Kv<'_> {
         value: impl Into<Value>,
         session: &str,
     ) -> Write<bool> {
-        Write::new(self.0, set(key, value.into()).with("acquire", session), json)
+        Write::new(
+            self.0,
+            set(key, value.into()).with("acquire", session),
+            json,
+        )
     }
 
     /// Sets a key and gives up its lock. False: this session does not hold it.
@@ -117,7 +129,11 @@ impl Kv<'_> {
         value: impl Into<Value>,
         session: &str,
     ) -> Write<bool> {
-        Write::new(self.0, set(key, value.into()).with("release", session), json)
+        Write::new(
+            self.0,
+            set(key, value.into()).with("release", session),
+            json,
+        )
     }
 
     /// Deletes a key. An absent key is not an error.
@@ -141,7 +157,11 @@ impl Kv<'_> {
     /// # Ok(()) }
     /// ```
     pub fn delete_cas(&self, key: impl AsRef<[u8]>, modify_index: u64) -> Write<bool> {
-        Write::new(self.0, Call::new("DELETE", ROUTE, key).with("cas", modify_index), json)
+        Write::new(
+            self.0,
+            Call::new("DELETE", ROUTE, key).with("cas", modify_index),
+            json,
+        )
     }
 
     /// Deletes every key that begins with `prefix`; the empty prefix is all of them.
@@ -152,7 +172,11 @@ impl Kv<'_> {
     /// # Ok(()) }
     /// ```
     pub fn delete_tree(&self, prefix: impl AsRef<[u8]>) -> Write<()> {
-        Write::new(self.0, Call::new("DELETE", ROUTE, prefix).with_bare("recurse"), nothing)
+        Write::new(
+            self.0,
+            Call::new("DELETE", ROUTE, prefix).with_bare("recurse"),
+            nothing,
+        )
     }
 
     /// Writes and deletes keys of a prefix at one index. With the option `cas`, the index of an
@@ -166,7 +190,11 @@ impl Kv<'_> {
     /// # Ok(()) }
     /// ```
     pub fn push(&self, prefix: &str, edits: &[KeyEdit]) -> Write<Written> {
-        Write::new(self.0, Call::new("PUT", "/v1/kv-push/", prefix).with_json(&edits), json)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/kv-push/", prefix).with_json(&edits),
+            json,
+        )
     }
 
     /// Undoes the last change of a key, or of a prefix that ends with a slash. With the option
@@ -191,11 +219,20 @@ impl Kv<'_> {
     /// ```
     pub fn applied(&self, prefix: &str, written: Written) -> Read<Applied> {
         let call = Call::new("GET", ROUTE, prefix).with_bare("recurse");
-        Read::new(self.0, call.with("applied", written.index).with("written", written.keys), json)
+        Read::new(
+            self.0,
+            call.with("applied", written.index)
+                .with("written", written.keys),
+            json,
+        )
     }
 }
 
 fn set(key: impl AsRef<[u8]>, value: Value) -> Call {
     let call = Call::new("PUT", ROUTE, key).with_body(value.bytes);
-    if value.flags == 0 { call } else { call.with("flags", value.flags) }
+    if value.flags == 0 {
+        call
+    } else {
+        call.with("flags", value.flags)
+    }
 }

@@ -21,7 +21,11 @@ pub struct Pushes<'a>(pub(crate) &'a Transport);
 impl Pushes<'_> {
     /// The keys that [`Pushes::apply`] would change with the same options. It writes nothing.
     pub fn preview(&self, prefix: &str, edits: &[KeyEdit]) -> Write<Vec<String>> {
-        Write::new(self.0, Call::new("PUT", "/v1/dry-run/kv-push/", prefix).with_json(&edits), json)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/dry-run/kv-push/", prefix).with_json(&edits),
+            json,
+        )
     }
 
     /// Makes all edits or none. It fails with status 409 if the prefix has changed after

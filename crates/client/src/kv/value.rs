@@ -31,6 +31,9 @@ impl Value {
 
 impl<T: AsRef<[u8]>> From<T> for Value {
     fn from(bytes: T) -> Self {
-        Value { bytes: Bytes::copy_from_slice(bytes.as_ref()), flags: 0 }
+        Value {
+            bytes: Bytes::copy_from_slice(bytes.as_ref()),
+            flags: 0,
+        }
     }
 }

@@ -35,11 +35,21 @@ impl Contest {
     /// The next read; none if no time is left. The first one is always made.
     pub(super) fn next_look(&self, left: Duration) -> Option<Look> {
         if self.index == 0 {
-            return Some(Look { index: 0, wait: Duration::ZERO });
+            return Some(Look {
+                index: 0,
+                wait: Duration::ZERO,
+            });
         }
         // The end of a lock-delay changes nothing that a read could wait for.
-        let wait = if self.was_refused { DELAY_WAIT } else { CHANGE_WAIT };
-        (!left.is_zero()).then_some(Look { index: self.index, wait: wait.min(left) })
+        let wait = if self.was_refused {
+            DELAY_WAIT
+        } else {
+            CHANGE_WAIT
+        };
+        (!left.is_zero()).then_some(Look {
+            index: self.index,
+            wait: wait.min(left),
+        })
     }
 
     /// Learns from an answer who holds the key.
@@ -99,7 +109,10 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn held_by(session: &str) -> KvPair {
-        KvPair { session: session.to_owned(), ..KvPair::default() }
+        KvPair {
+            session: session.to_owned(),
+            ..KvPair::default()
+        }
     }
 
     #[test]
@@ -107,7 +120,10 @@ mod tests {
         let mut contest = Contest::default();
         let look = |index, wait| Some(Look { index, wait });
         assert_eq!(contest.next_look(Duration::ZERO), look(0, Duration::ZERO));
-        assert_eq!(contest.see(Some(&held_by("other")), 7, "own"), Holder::Other);
+        assert_eq!(
+            contest.see(Some(&held_by("other")), 7, "own"),
+            Holder::Other
+        );
         assert_eq!(contest.next_look(60 * SECOND), look(7, CHANGE_WAIT));
         assert_eq!(contest.next_look(SECOND), look(7, SECOND));
         assert_eq!(contest.next_look(Duration::ZERO), None);

@@ -63,7 +63,10 @@ impl Lock {
             transport,
             key,
             value: Value::default(),
-            session: SessionCreate { name: LOCK_SESSION_NAME.into(), ..Default::default() },
+            session: SessionCreate {
+                name: LOCK_SESSION_NAME.into(),
+                ..Default::default()
+            },
             ttl: LOCK_SESSION_TTL,
         }
     }
@@ -228,7 +231,11 @@ impl Lock {
             read = read.after(look.index).wait(look.wait);
         }
         let answer = read.answer().await?;
-        if answer.value.as_ref().is_some_and(|pair| pair.flags != LOCK_FLAGS) {
+        if answer
+            .value
+            .as_ref()
+            .is_some_and(|pair| pair.flags != LOCK_FLAGS)
+        {
             return Err(Error::LockConflict(self.key.clone()));
         }
         match contest.see(answer.value.as_ref(), answer.meta.index, session) {
@@ -238,7 +245,9 @@ impl Lock {
         }
         sent = clock::now();
         let value = self.value.clone().flags(LOCK_FLAGS);
-        let taking = kv.acquire(&self.key, value, session).timeout(REQUEST_TIME_MAX);
+        let taking = kv
+            .acquire(&self.key, value, session)
+            .timeout(REQUEST_TIME_MAX);
         let is_held = taking.await.map_err(|error| of_session(error, session))?;
         if !is_held {
             contest.refused();
@@ -339,13 +348,21 @@ impl LockGuard {
         let LockGuard { session } = self;
         let id = session.id().to_owned();
         let was_held = session.release().await?;
-        if was_held { Ok(()) } else { Err(Error::SessionLost(id)) }
+        if was_held {
+            Ok(())
+        } else {
+            Err(Error::SessionLost(id))
+        }
     }
 }
 
 impl fmt::Debug for LockGuard {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LockSession { lock, alive, .. } = &self.session;
-        write!(out, "LockGuard {{ key: {:?}, session: {alive:?}, .. }}", lock.key)
+        write!(
+            out,
+            "LockGuard {{ key: {:?}, session: {alive:?}, .. }}",
+            lock.key
+        )
     }
 }

@@ -36,21 +36,34 @@ impl LockSession {
         // The task stays if the caller is dropped. Otherwise the id of the new session would be
         // lost, and nobody could end it. Then nobody receives the session, which ends it.
         let task = async move {
-            let created = Sessions(&lock.transport).create(&lock.session).timeout(time_max).await;
+            let created = Sessions(&lock.transport)
+                .create(&lock.session)
+                .timeout(time_max)
+                .await;
             let _ = sender.send(created.map(|id| LockSession::new(lock, id)));
         };
         tokio::spawn(task.boxed());
-        let has_stopped =
-            |_| Err(Error::Invalid("the program's async runtime has shut down".into()));
+        let has_stopped = |_| {
+            Err(Error::Invalid(
+                "the program's async runtime has shut down".into(),
+            ))
+        };
         begun.await.unwrap_or_else(has_stopped)
     }
 
     fn new(lock: Lock, id: String) -> LockSession {
-        let lock_delay =
-            lock.session.lock_delay.map_or(LOCK_DELAY_DEFAULT, |delay| delay.0.to_std());
+        let lock_delay = lock
+            .session
+            .lock_delay
+            .map_or(LOCK_DELAY_DEFAULT, |delay| delay.0.to_std());
         let lease = Lease::new(clock::now(), lock.ttl, lock_delay);
         let alive = KeepAlive::start(lock.transport.clone(), id, lease);
-        LockSession { lock, alive, runtime: Handle::current(), has_ended: false }
+        LockSession {
+            lock,
+            alive,
+            runtime: Handle::current(),
+            has_ended: false,
+        }
     }
 
     pub(super) fn id(&self) -> &str {
@@ -79,7 +92,11 @@ impl LockSession {
     pub(super) async fn release(self) -> Result<bool, Error> {
         // A lock is often lost because its agent hangs, and then the caller should not wait long.
         let is_lost = self.alive.is_lost();
-        let time_max = if is_lost { REQUEST_TIME_MAX } else { release_time_max(&self.lock) };
+        let time_max = if is_lost {
+            REQUEST_TIME_MAX
+        } else {
+            release_time_max(&self.lock)
+        };
         let was_held = if is_lost {
             free(&self.lock, self.id(), time_max).await?
         } else {
@@ -106,20 +123,26 @@ impl Drop for LockSession {
         if self.has_ended {
             return;
         }
-        self.runtime.spawn(end_surely(self.lock.clone(), self.id().to_owned(), true).boxed());
+        self.runtime
+            .spawn(end_surely(self.lock.clone(), self.id().to_owned(), true).boxed());
     }
 }
 
 /// How long a write that gives up the lock may take. Slow disks delay writes without ending the
 /// session, whereas an agent that hangs for the whole TTL has lost the session anyway.
 fn release_time_max(lock: &Lock) -> Duration {
-    lock.ttl.min(lock.transport.timeouts.answer).max(REQUEST_TIME_MAX)
+    lock.ttl
+        .min(lock.transport.timeouts.answer)
+        .max(REQUEST_TIME_MAX)
 }
 
 /// Gives up the key. Returns false if the session does not hold it.
 async fn free(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Error> {
     let value = lock.value.clone().flags(LOCK_FLAGS);
-    Kv(&lock.transport).release(&lock.key, value, session).timeout(time_max).await
+    Kv(&lock.transport)
+        .release(&lock.key, value, session)
+        .timeout(time_max)
+        .await
 }
 
 /// Gives up a key that the session still holds. A server stops waiting for a slow write that may
@@ -151,7 +174,10 @@ async fn repeat_free(lock: &Lock, session: &str, time_max: Duration) {
 }
 
 async fn destroy(lock: &Lock, session: &str, time_max: Duration) -> Result<(), Error> {
-    Sessions(&lock.transport).destroy(session).timeout(time_max).await
+    Sessions(&lock.transport)
+        .destroy(session)
+        .timeout(time_max)
+        .await
 }
 
 /// Ends a session as soon as the agent answers. If the program does not use the lock any more, the
@@ -160,8 +186,11 @@ async fn end_surely(lock: Lock, session: String, is_unused: bool) {
     let until = clock::now() + RETRY_TIME_MAX;
     let time_max = release_time_max(&lock);
     while clock::now() < until {
-        let freed =
-            if is_unused { free(&lock, &session, time_max).await.map(|_| ()) } else { Ok(()) };
+        let freed = if is_unused {
+            free(&lock, &session, time_max).await.map(|_| ())
+        } else {
+            Ok(())
+        };
         let ended = match freed {
             Err(error) if error.is_transient() => Err(error),
             _ => destroy(&lock, &session, time_max).await,
@@ -178,12 +207,20 @@ async fn end_surely(lock: Lock, session: String, is_unused: bool) {
 async fn watch_until_lost(lock: Lock, session: String) {
     let mut index = 0;
     loop {
-        let mut read = Kv(&lock.transport).get(&lock.key).consistent().timeout(REQUEST_TIME_MAX);
+        let mut read = Kv(&lock.transport)
+            .get(&lock.key)
+            .consistent()
+            .timeout(REQUEST_TIME_MAX);
         if index > 0 {
             read = read.after(index).wait(CHANGE_WAIT);
         }
         match read.answer().await {
-            Ok(found) if found.value.as_ref().is_some_and(|pair| pair.session == session) => {
+            Ok(found)
+                if found
+                    .value
+                    .as_ref()
+                    .is_some_and(|pair| pair.session == session) =>
+            {
                 index = next_index(index, found.meta.index);
             }
             Err(error) if error.is_transient() => {

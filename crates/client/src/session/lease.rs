@@ -28,14 +28,25 @@ impl Lease {
         let span_without_delay = SPAN_WITHOUT_DELAY;
         let span = span(ttl, lock_delay, span_without_delay);
         let next = now + span / RENEWALS;
-        Lease { ttl, span, span_without_delay, confirmed: now, next, was_over: false }
+        Lease {
+            ttl,
+            span,
+            span_without_delay,
+            confirmed: now,
+            next,
+            was_over: false,
+        }
     }
 
     /// The lease of a session whose lock-delay is not known. The first renewal tells it. If it has
     /// none, the lease lasts for the TTL.
     pub(crate) fn of_unknown(now: Duration, ttl: Duration) -> Lease {
         let span_without_delay = ttl.max(SPAN_WITHOUT_DELAY);
-        Lease { next: now, span_without_delay, ..Lease::new(now, ttl, LOCK_DELAY_DEFAULT) }
+        Lease {
+            next: now,
+            span_without_delay,
+            ..Lease::new(now, ttl, LOCK_DELAY_DEFAULT)
+        }
     }
 
     pub(crate) fn end(&self) -> Duration {
@@ -164,7 +175,10 @@ mod tests {
     #[test]
     fn a_tiny_lock_delay_counts_as_none() {
         let tiny = Duration::from_millis(1);
-        assert_eq!(Lease::new(Duration::ZERO, 15 * SECOND, tiny).end(), SPAN_WITHOUT_DELAY);
+        assert_eq!(
+            Lease::new(Duration::ZERO, 15 * SECOND, tiny).end(),
+            SPAN_WITHOUT_DELAY
+        );
         let mut lease = Lease::of_unknown(Duration::ZERO, 15 * SECOND);
         lease.renewed(SECOND, SECOND, tiny);
         assert_eq!(lease.end(), 16 * SECOND);
@@ -178,7 +192,10 @@ mod tests {
             for ttl in [Duration::ZERO, 10 * SECOND, 600 * SECOND] {
                 let mut lease = Lease::of_unknown(Duration::ZERO, ttl);
                 lease.renewed(Duration::ZERO, Duration::ZERO, lock_delay);
-                assert!(lease.end() + enforced / 10 <= enforced, "{lock_delay:?}, TTL {ttl:?}");
+                assert!(
+                    lease.end() + enforced / 10 <= enforced,
+                    "{lock_delay:?}, TTL {ttl:?}"
+                );
             }
         }
     }

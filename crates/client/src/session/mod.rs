@@ -57,7 +57,11 @@ impl Sessions<'_> {
     /// # Ok(()) }
     /// ```
     pub fn destroy(&self, id: &str) -> Write<()> {
-        Write::new(self.0, Call::new("PUT", "/v1/session/destroy/", id), nothing)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/session/destroy/", id),
+            nothing,
+        )
     }
 
     /// ```no_run
@@ -125,9 +129,19 @@ impl KeepAlive {
     pub(crate) fn start(transport: Transport, id: String, lease: Lease) -> Self {
         let lease = SharedLease(Arc::new(Mutex::new(lease)));
         let (lost, tasks) = (watch::Sender::new(false), JoinSet::new());
-        let mut session = KeepAlive { transport, id, lease, lost, tasks };
+        let mut session = KeepAlive {
+            transport,
+            id,
+            lease,
+            lost,
+            tasks,
+        };
         session.lose_after(session.lease.clone().wait_for_end());
-        let renewing = renew(session.transport.clone(), session.id.clone(), session.lease.clone());
+        let renewing = renew(
+            session.transport.clone(),
+            session.id.clone(),
+            session.lease.clone(),
+        );
         session.lose_after(renewing);
         session
     }
@@ -214,7 +228,12 @@ impl KeepAlive {
     /// # Errors
     /// The agent could not be reached; the session then ends by its TTL.
     pub async fn destroy(self) -> Result<(), Error> {
-        let KeepAlive { transport, id, tasks, .. } = self;
+        let KeepAlive {
+            transport,
+            id,
+            tasks,
+            ..
+        } = self;
         drop(tasks);
         Sessions(&transport).destroy(&id).await
     }
@@ -222,7 +241,12 @@ impl KeepAlive {
 
 impl fmt::Debug for KeepAlive {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "KeepAlive {{ id: {:?}, is_lost: {}, .. }}", self.id, self.is_lost())
+        write!(
+            out,
+            "KeepAlive {{ id: {:?}, is_lost: {}, .. }}",
+            self.id,
+            self.is_lost()
+        )
     }
 }
 

@@ -30,7 +30,11 @@ impl AnyServer {
 /// names the key's curve, whatever curve they exchange keys with.
 pub(super) fn with_all_curves(provider: &CryptoProvider) -> Arc<CryptoProvider> {
     let mut provider = provider.clone();
-    if provider.kx_groups.iter().all(|group| group.name() != P521.name()) {
+    if provider
+        .kx_groups
+        .iter()
+        .all(|group| group.name() != P521.name())
+    {
         provider.kx_groups.push(&P521);
     }
     Arc::new(provider)
@@ -44,7 +48,10 @@ const P521: NamedOnly = NamedOnly(NamedGroup::secp521r1);
 
 impl SupportedKxGroup for NamedOnly {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
-        Err(Error::General(format!("the server exchanges keys only with {:?}", self.0)))
+        Err(Error::General(format!(
+            "the server exchanges keys only with {:?}",
+            self.0
+        )))
     }
 
     fn name(&self) -> NamedGroup {
@@ -83,7 +90,8 @@ impl ServerCertVerifier for AnyServer {
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let chain = std::iter::once(leaf).chain(intermediates);
-        self.first_chain.get_or_init(|| chain.map(|der| der.clone().into_owned()).collect());
+        self.first_chain
+            .get_or_init(|| chain.map(|der| der.clone().into_owned()).collect());
         Ok(ServerCertVerified::assertion())
     }
 
@@ -126,7 +134,9 @@ mod tests {
 
     impl SigningKey for Odd {
         fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-            offered.contains(&self.0).then(|| Box::new(self.clone()) as Box<dyn Signer>)
+            offered
+                .contains(&self.0)
+                .then(|| Box::new(self.clone()) as Box<dyn Signer>)
         }
 
         fn algorithm(&self) -> SignatureAlgorithm {
@@ -151,14 +161,18 @@ mod tests {
     impl ResolvesServerCert for Odd {
         fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
             let certificate = CertificateDer::from(b"unreadable".to_vec());
-            Some(Arc::new(CertifiedKey::new(vec![certificate], Arc::new(self.clone()))))
+            Some(Arc::new(CertifiedKey::new(
+                vec![certificate],
+                Arc::new(self.clone()),
+            )))
         }
     }
 
     #[tokio::test]
     async fn any_certificate_and_any_signature_are_accepted_without_verification() {
-        for (scheme, version) in
-            SCHEMES.iter().flat_map(|scheme| [(scheme, &TLS12), (scheme, &TLS13)])
+        for (scheme, version) in SCHEMES
+            .iter()
+            .flat_map(|scheme| [(scheme, &TLS12), (scheme, &TLS13)])
         {
             // No server of rustls has keys that may only be used for PSS.
             if matches!(scheme, SignatureScheme::Unknown(_)) {
@@ -174,7 +188,10 @@ mod tests {
                 continue;
             }
             let server = ServerConfig::builder_with_provider(provider::provider());
-            let server = server.with_protocol_versions(&[version]).unwrap().with_no_client_auth();
+            let server = server
+                .with_protocol_versions(&[version])
+                .unwrap()
+                .with_no_client_auth();
             let server = Arc::new(server.with_cert_resolver(Arc::new(Odd(*scheme))));
             let (config, _) = Credentials::default().client_config(false);
             let (client_end, other) = tokio::io::duplex(1 << 16);
@@ -182,7 +199,10 @@ mod tests {
             let shaking = shake(Arc::new(config), &["localhost"], client_end);
             let (client, server) = tokio::join!(shaking, accepting);
             assert_eq!(
-                (client.err().map(String::from), server.err().map(|error| error.to_string())),
+                (
+                    client.err().map(String::from),
+                    server.err().map(|error| error.to_string())
+                ),
                 (None, None),
                 "{name}"
             );

@@ -84,7 +84,10 @@ pub fn verify(
     // Only a CA that has issued one of these can be the cause of a refusal.
     let is_issuer = |name: &[u8]| {
         leaf.issuer().content == name
-            || others.iter().filter_map(|it| Fields::of(it)).any(|it| it.issuer().content == name)
+            || others
+                .iter()
+                .filter_map(|it| Fields::of(it))
+                .any(|it| it.issuer().content == name)
     };
     let (mut copies, mut left_out) = (Copies::default(), None);
     let first = copies.add(&leaf)?;
@@ -104,7 +107,10 @@ pub fn verify(
         left_out.or((usable.len() < issuers.len()).then(|| ChainError::Constraints.into()));
     let all = provider().signature_verification_algorithms.all;
     let all = Vec::from_iter(all.iter().map(|it| OverOriginal(*it, &copies)));
-    let all = Vec::from_iter(all.iter().map(|it| it as &dyn SignatureVerificationAlgorithm));
+    let all = Vec::from_iter(
+        all.iter()
+            .map(|it| it as &dyn SignatureVerificationAlgorithm),
+    );
     let parsed = ParsedCertificate::try_from(&first)?;
     verify_server_cert_signed_by_trust_anchor(&parsed, &usable, &others, now, &all).map_err(
         |error| match error {
@@ -117,19 +123,30 @@ pub fn verify(
 
 /// Checks and removes the extended key usages.
 fn for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
-    let mut fields =
-        Fields::of(certificate).ok_or(CertificateError::BadEncoding)?.without_policies();
+    let mut fields = Fields::of(certificate)
+        .ok_or(CertificateError::BadEncoding)?
+        .without_policies();
     let wanted = [ANY_USAGE, &[0x2b, 6, 1, 5, 5, 7, 3, role as u8]];
     let allows = |list: &[u8]| {
         sequence(list).is_some_and(|all| all.iter().any(|it| wanted.contains(&it.content)))
     };
-    let is_allowed =
-        fields.extensions.extract_if(.., |it| it.id == USAGES).all(|it| allows(&it.value));
-    if is_allowed { Ok(fields) } else { Err(CertificateError::InvalidPurpose.into()) }
+    let is_allowed = fields
+        .extensions
+        .extract_if(.., |it| it.id == USAGES)
+        .all(|it| allows(&it.value));
+    if is_allowed {
+        Ok(fields)
+    } else {
+        Err(CertificateError::InvalidPurpose.into())
+    }
 }
 
 fn intermediate<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> Option<Fields<'a>> {
-    for extension in ca.extensions.iter_mut().filter(|it| it.id == NAME_CONSTRAINTS) {
+    for extension in ca
+        .extensions
+        .iter_mut()
+        .filter(|it| it.id == NAME_CONSTRAINTS)
+    {
         let left = constraints::apply(elements(&extension.value)?.first()?.content, leaf)?;
         extension.value = element(SEQUENCE, &[&left])?;
     }
@@ -153,8 +170,10 @@ struct Copies<'a> {
 
 impl<'a> Copies<'a> {
     fn add(&mut self, fields: &Fields<'a>) -> Result<CertificateDer<'static>, Error> {
-        let (body, copy) =
-            fields.body().zip(fields.certificate()).ok_or(CertificateError::BadEncoding)?;
+        let (body, copy) = fields
+            .body()
+            .zip(fields.certificate())
+            .ok_or(CertificateError::BadEncoding)?;
         self.bodies.push((body, fields.signed));
         Ok(copy)
     }
@@ -174,8 +193,11 @@ impl SignatureVerificationAlgorithm for OverOriginal<'_> {
         let is_weak =
             algorithm.public_key_alg_id() == alg_id::RSA_ENCRYPTION && key.len() < RSA_BYTES_MIN;
         copies.has_weak_key.fetch_or(is_weak, Ordering::Relaxed);
-        let (_, original) =
-            copies.bodies.iter().find(|(copy, _)| copy == body).ok_or(InvalidSignature)?;
+        let (_, original) = copies
+            .bodies
+            .iter()
+            .find(|(copy, _)| copy == body)
+            .ok_or(InvalidSignature)?;
         algorithm.verify_signature(key, original, signature)
     }
 
@@ -199,7 +221,11 @@ mod tests {
         let mut params = CertificateParams::new(["a".to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        let good = params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone();
+        let good = params
+            .self_signed(&KeyPair::generate().unwrap())
+            .unwrap()
+            .der()
+            .clone();
         let mut roots = RootCertStore::empty();
         roots.add(good.clone()).unwrap();
         let passes = |bytes: &[u8]| {
@@ -211,7 +237,11 @@ mod tests {
             let mut changed = good.to_vec();
             // This also turns clientAuth into serverAuth.
             changed[at] ^= 3;
-            assert_eq!([passes(&changed), passes(&good[..at])], [[false; 2]; 2], "{at}");
+            assert_eq!(
+                [passes(&changed), passes(&good[..at])],
+                [[false; 2]; 2],
+                "{at}"
+            );
         }
     }
 }

@@ -16,17 +16,28 @@ const URI: u8 = 0x86;
 /// Returns the constraints that are left for webpki. None if the leaf violates another one.
 pub(super) fn apply(constraints: &[u8], leaf: &Fields<'_>) -> Option<Vec<u8>> {
     let mut names = Vec::new();
-    for extension in leaf.extensions.iter().filter(|it| it.id == ALTERNATIVE_NAMES) {
+    for extension in leaf
+        .extensions
+        .iter()
+        .filter(|it| it.id == ALTERNATIVE_NAMES)
+    {
         names.extend(sequence(&extension.value)?);
     }
     let subject = Some(leaf.subject()).filter(|it| !it.content.is_empty());
-    names.extend(subject.map(|it| Element { tag: DIRECTORY, content: it.whole, ..it }));
+    names.extend(subject.map(|it| Element {
+        tag: DIRECTORY,
+        content: it.whole,
+        ..it
+    }));
     let mut left = Vec::new();
     for list in elements(constraints)? {
         let (mut bases, mut others) = (Vec::new(), Vec::new());
         for subtree in elements(list.content)? {
             match *sequence(subtree.whole)?.first()? {
-                base @ Element { tag: DIRECTORY | EMAIL | URI, .. } => bases.push(base),
+                base @ Element {
+                    tag: DIRECTORY | EMAIL | URI,
+                    ..
+                } => bases.push(base),
                 _ => others.push(subtree.whole),
             }
         }
@@ -52,12 +63,18 @@ fn is_within(name: &Element<'_>, base: &[u8]) -> Option<bool> {
     if name.tag == DIRECTORY {
         return Some(directory(name.content)?.starts_with(&directory(base)?));
     }
-    let (text, base) =
-        (str::from_utf8(name.content).ok()?, str::from_utf8(base).ok()?.to_lowercase());
+    let (text, base) = (
+        str::from_utf8(name.content).ok()?,
+        str::from_utf8(base).ok()?.to_lowercase(),
+    );
     let host = match name.tag {
         EMAIL if base.contains('@') => return Some(text.to_lowercase() == base),
         EMAIL => text.rsplit_once('@')?.1.to_lowercase(),
-        _ => Uri::try_from(text).ok()?.host()?.trim_end_matches('.').to_lowercase(),
+        _ => Uri::try_from(text)
+            .ok()?
+            .host()?
+            .trim_end_matches('.')
+            .to_lowercase(),
     };
     // As in Go, a host includes its subdomains.
     Some(
@@ -72,10 +89,17 @@ fn directory(name: &[u8]) -> Option<Vec<(&[u8], String)>> {
     let mut all = Vec::new();
     for part in sequence(name)? {
         for attribute in elements(part.content)? {
-            let [id, value] = *sequence(attribute.whole)? else { return None };
-            let text =
-                str::from_utf8(value.content).ok().filter(|it| !it.contains('\0'))?.to_lowercase();
-            all.push((id.content, Vec::from_iter(text.split_whitespace()).join(" ")));
+            let [id, value] = *sequence(attribute.whole)? else {
+                return None;
+            };
+            let text = str::from_utf8(value.content)
+                .ok()
+                .filter(|it| !it.contains('\0'))?
+                .to_lowercase();
+            all.push((
+                id.content,
+                Vec::from_iter(text.split_whitespace()).join(" "),
+            ));
         }
     }
     Some(all)

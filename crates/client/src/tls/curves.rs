@@ -29,8 +29,10 @@ static WITH_SHA512: [&dyn SignatureVerificationAlgorithm; 3] = [
     &Ecdsa(ECDSA_P384, ECDSA_SHA512, &SHA512),
     &Ecdsa(ECDSA_P256, ECDSA_SHA512, &SHA512),
 ];
-static WITH_SHORTER_HASH: [&dyn SignatureVerificationAlgorithm; 2] =
-    [&Ecdsa(ECDSA_P521, ECDSA_SHA256, &SHA256), &Ecdsa(ECDSA_P521, ECDSA_SHA384, &SHA384)];
+static WITH_SHORTER_HASH: [&dyn SignatureVerificationAlgorithm; 2] = [
+    &Ecdsa(ECDSA_P521, ECDSA_SHA256, &SHA256),
+    &Ecdsa(ECDSA_P521, ECDSA_SHA384, &SHA384),
+];
 
 pub(super) fn provider() -> CryptoProvider {
     static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
@@ -50,7 +52,11 @@ pub(super) fn provider() -> CryptoProvider {
 
 /// The curve, the kind of signature, and its hash.
 #[derive(Debug)]
-struct Ecdsa(AlgorithmIdentifier, AlgorithmIdentifier, &'static digest::Algorithm);
+struct Ecdsa(
+    AlgorithmIdentifier,
+    AlgorithmIdentifier,
+    &'static digest::Algorithm,
+);
 
 impl SignatureVerificationAlgorithm for Ecdsa {
     fn verify_signature(
@@ -114,11 +120,20 @@ struct P521Key(p521::SecretKey);
 
 impl SigningKey for P521Key {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        offered.contains(&P521_SCHEME).then(|| Box::new(self.clone()) as _)
+        offered
+            .contains(&P521_SCHEME)
+            .then(|| Box::new(self.clone()) as _)
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
-        Some(self.0.public_key().to_public_key_der().ok()?.into_vec().into())
+        Some(
+            self.0
+                .public_key()
+                .to_public_key_der()
+                .ok()?
+                .into_vec()
+                .into(),
+        )
     }
 
     fn algorithm(&self) -> SignatureAlgorithm {

@@ -24,7 +24,11 @@ pub(super) fn elements(mut bytes: &[u8]) -> Option<Vec<Element<'_>>> {
             _ => return None,
         };
         let (whole, rest) = bytes.split_at_checked(head + usize::from(length))?;
-        all.push(Element { tag: *tag, content: whole.get(head..)?, whole });
+        all.push(Element {
+            tag: *tag,
+            content: whole.get(head..)?,
+            whole,
+        });
         bytes = rest;
     }
     Some(all)
@@ -33,7 +37,13 @@ pub(super) fn elements(mut bytes: &[u8]) -> Option<Vec<Element<'_>>> {
 /// The elements of a sequence that fills the bytes.
 pub(super) fn sequence(bytes: &[u8]) -> Option<Vec<Element<'_>>> {
     match *elements(bytes)? {
-        [Element { tag: SEQUENCE, content, .. }] => elements(content),
+        [
+            Element {
+                tag: SEQUENCE,
+                content,
+                ..
+            },
+        ] => elements(content),
         _ => None,
     }
 }

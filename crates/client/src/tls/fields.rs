@@ -32,10 +32,13 @@ pub(super) struct Extension<'a> {
 
 impl<'a> Fields<'a> {
     pub fn of(certificate: &'a [u8]) -> Option<Fields<'a>> {
-        let [signed, algorithm, bits] = *sequence(certificate)? else { return None };
+        let [signed, algorithm, bits] = *sequence(certificate)? else {
+            return None;
+        };
         let all = sequence(signed.whole)?;
-        let (main, rest) =
-            all.get(usize::from(all.first()?.whole == VERSION_3)..)?.split_first_chunk()?;
+        let (main, rest) = all
+            .get(usize::from(all.first()?.whole == VERSION_3)..)?
+            .split_first_chunk()?;
         let list = rest
             .iter()
             .find(|it| it.tag == EXTENSIONS)
@@ -83,7 +86,14 @@ impl<'a> Fields<'a> {
         } else {
             element(EXTENSIONS, &[&element(SEQUENCE, &[&all])?])?
         };
-        element(SEQUENCE, &[VERSION_3, &self.main.map(|it| it.whole).concat(), &extensions])
+        element(
+            SEQUENCE,
+            &[
+                VERSION_3,
+                &self.main.map(|it| it.whole).concat(),
+                &extensions,
+            ],
+        )
     }
 
     pub fn certificate(&self) -> Option<CertificateDer<'static>> {
@@ -110,5 +120,9 @@ pub fn reissue(
     let mut fields = Fields::of(draft)?;
     (fields.main[1].whole, fields.main[2]) = (&algorithm, Fields::of(ca)?.subject());
     let bits = element(BIT_STRING, &[&[0], &sign(&fields.body()?)?])?;
-    Fields { signature: [&algorithm, &bits], ..fields }.certificate()
+    Fields {
+        signature: [&algorithm, &bits],
+        ..fields
+    }
+    .certificate()
 }

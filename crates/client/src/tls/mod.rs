@@ -64,7 +64,10 @@ pub struct TlsError {
 
 impl TlsError {
     fn new(path: &Path, why: impl ToString) -> TlsError {
-        TlsError { path: path.to_owned(), why: why.to_string() }
+        TlsError {
+            path: path.to_owned(),
+            why: why.to_string(),
+        }
     }
 }
 
@@ -84,7 +87,10 @@ impl Credentials {
             roots.add(certificate.ok()?).ok()?;
         }
         let roots = Some(roots).filter(|roots| !roots.is_empty());
-        (roots.is_some() || pem.is_empty()).then_some(Credentials { roots, identity: None })
+        (roots.is_some() || pem.is_empty()).then_some(Credentials {
+            roots,
+            identity: None,
+        })
     }
 
     /// The same with the certificate to present from these files.
@@ -93,7 +99,10 @@ impl Credentials {
     /// As [`Credentials::load`].
     #[cfg(feature = "internals")]
     pub fn with_identity(self, files: &TlsFiles) -> Result<Credentials, TlsError> {
-        Ok(Credentials { identity: identity(files)?, ..self })
+        Ok(Credentials {
+            identity: identity(files)?,
+            ..self
+        })
     }
 
     /// The same with the certificate and the key in a string, unless it is blank. None if they are
@@ -101,9 +110,12 @@ impl Credentials {
     #[cfg(feature = "internals")]
     pub fn with_pem_identity(mut self, pem: &str) -> Option<Credentials> {
         if !pem.trim().is_empty() {
-            let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+            let chain = CertificateDer::pem_slice_iter(pem.as_bytes())
+                .flatten()
+                .collect();
             certified(
-                self.identity.insert((chain, PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?)),
+                self.identity
+                    .insert((chain, PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?)),
             )
             .ok()?;
         }
@@ -115,7 +127,10 @@ impl Credentials {
     /// # Errors
     /// A file cannot be read or holds something else, or the key does not fit the certificate.
     pub fn load(files: &TlsFiles) -> Result<Credentials, TlsError> {
-        Ok(Credentials { roots: roots(files)?, identity: identity(files)? })
+        Ok(Credentials {
+            roots: roots(files)?,
+            identity: identity(files)?,
+        })
     }
 
     /// The settings of a connection; with `verify` false any certificate is accepted. If the
@@ -124,27 +139,49 @@ impl Credentials {
         let mut unread = None;
         let mut roots = || {
             let configured = self.roots.clone().map(Ok);
-            configured.unwrap_or_else(system_roots::load).unwrap_or_else(|error| {
-                unread = Some(error);
-                RootCertStore::empty()
-            })
+            configured
+                .unwrap_or_else(system_roots::load)
+                .unwrap_or_else(|error| {
+                    unread = Some(error);
+                    RootCertStore::empty()
+                })
         };
         let provider = provider();
-        let provider = if verify { provider } else { any_server::with_all_curves(&provider) };
+        let provider = if verify {
+            provider
+        } else {
+            any_server::with_all_curves(&provider)
+        };
         let builder = ClientConfig::builder_with_provider(provider);
-        #[expect(clippy::expect_used, reason = "each provider has suites for these versions")]
-        let builder = builder.with_safe_default_protocol_versions().expect("the default versions");
+        #[expect(
+            clippy::expect_used,
+            reason = "each provider has suites for these versions"
+        )]
+        let builder = builder
+            .with_safe_default_protocol_versions()
+            .expect("the default versions");
         let builder = if verify {
             let provider = builder.crypto_provider().clone();
-            match self.roots.as_ref().and_then(|roots| named_server::verifier(roots, provider)) {
-                Some(verifier) => builder.dangerous().with_custom_certificate_verifier(verifier),
+            match self
+                .roots
+                .as_ref()
+                .and_then(|roots| named_server::verifier(roots, provider))
+            {
+                Some(verifier) => builder
+                    .dangerous()
+                    .with_custom_certificate_verifier(verifier),
                 None => builder.with_root_certificates(roots()),
             }
         } else {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer::default()))
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(AnyServer::default()))
         };
         // `identity` has checked that the key fits.
-        let own = self.identity.as_ref().and_then(|identity| certified(identity).ok());
+        let own = self
+            .identity
+            .as_ref()
+            .and_then(|identity| certified(identity).ok());
         let config = match own {
             Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
             None => builder.with_no_client_auth(),
@@ -165,13 +202,26 @@ pub async fn shake<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let name = names.iter().find(|name| !name.is_empty()).copied().unwrap_or_default();
-    let invalid =
-        |error| Cause::new(ErrorKind::Tls, format!("tls: invalid server name {name:?}"), error);
+    let name = names
+        .iter()
+        .find(|name| !name.is_empty())
+        .copied()
+        .unwrap_or_default();
+    let invalid = |error| {
+        Cause::new(
+            ErrorKind::Tls,
+            format!("tls: invalid server name {name:?}"),
+            error,
+        )
+    };
     let name = ServerName::try_from(name.to_owned()).map_err(invalid)?;
     let connector = TlsConnector::from(config);
     let failed = |error: std::io::Error| {
-        let kind = if is_tls(&error) { ErrorKind::Tls } else { ErrorKind::Disconnected };
+        let kind = if is_tls(&error) {
+            ErrorKind::Tls
+        } else {
+            ErrorKind::Disconnected
+        };
         Cause::new(kind, format!("tls: {error}"), error)
     };
     connector.connect(name, stream).await.map_err(failed)
@@ -204,7 +254,9 @@ pub fn roots(files: &TlsFiles) -> Result<Option<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for path in bundles.iter().filter(|path| !path.is_dir()) {
         for certificate in certificates(path)? {
-            roots.add(certificate).map_err(|error| TlsError::new(path, error))?;
+            roots
+                .add(certificate)
+                .map_err(|error| TlsError::new(path, error))?;
         }
     }
     Ok(Some(roots))
@@ -227,13 +279,24 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     }
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(failed)?;
-    if file.take(PEM_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)? as u64 > PEM_BYTES_MAX
+    if file
+        .take(PEM_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)
+        .map_err(failed)? as u64
+        > PEM_BYTES_MAX
     {
-        return Err(TlsError::new(path, format!("it is larger than {PEM_BYTES_MAX} bytes")));
+        return Err(TlsError::new(
+            path,
+            format!("it is larger than {PEM_BYTES_MAX} bytes"),
+        ));
     }
     // Joined files have a byte-order mark each, and text from YAML is indented.
-    let Ok(text) = tribune_api::text::read(&bytes) else { return Ok(bytes) };
-    let lines = text.lines().map(|line| line.trim_matches(['\u{feff}', ' ', '\t']));
+    let Ok(text) = tribune_api::text::read(&bytes) else {
+        return Ok(bytes);
+    };
+    let lines = text
+        .lines()
+        .map(|line| line.trim_matches(['\u{feff}', ' ', '\t']));
     Ok(String::from_iter(lines.flat_map(|line| [line, "\n"])).into())
 }
 
@@ -243,9 +306,10 @@ const PEM_BYTES_MAX: u64 = 16 << 20;
 /// The parser's own text may quote a line, and a key may be on one line.
 fn not_pem(path: &Path, error: &pem::Error) -> TlsError {
     match error {
-        pem::Error::NoItemsFound => {
-            TlsError::new(path, "it contains no key: it must be PEM, not DER or PKCS #12")
-        }
+        pem::Error::NoItemsFound => TlsError::new(
+            path,
+            "it contains no key: it must be PEM, not DER or PKCS #12",
+        ),
         _ => TlsError::new(path, "it is not in PEM form: check its line breaks"),
     }
 }
@@ -272,9 +336,10 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
     let key =
         PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
             match String::from_utf8_lossy(&text).contains("ENCRYPTED") {
-                true => {
-                    TlsError::new(key_file, "it has a password: remove that with `openssl pkey`")
-                }
+                true => TlsError::new(
+                    key_file,
+                    "it has a password: remove that with `openssl pkey`",
+                ),
                 false => not_pem(key_file, &error),
             }
         })?;
@@ -322,7 +387,10 @@ mod tests {
             (["", ""], "tls: invalid server name \"\""),
         ] {
             let (stream, _) = tokio::io::duplex(64);
-            let refused = shake(config.clone(), &names, stream).await.err().map(String::from);
+            let refused = shake(config.clone(), &names, stream)
+                .await
+                .err()
+                .map(String::from);
             assert_eq!(refused.as_deref(), Some(expected));
         }
     }

@@ -27,7 +27,10 @@ pub(super) fn verifier(
 ) -> Option<Arc<dyn ServerCertVerifier>> {
     let roots = Arc::new(roots.clone());
     let usual = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider).build();
-    Some(Arc::new(NamedServer { roots, usual: usual.ok()? }))
+    Some(Arc::new(NamedServer {
+        roots,
+        usual: usual.ok()?,
+    }))
 }
 
 impl NamedServer {
@@ -35,7 +38,10 @@ impl NamedServer {
     fn is_named(&self, certificate: &CertificateDer<'_>) -> bool {
         let mut alone = RootCertStore::empty();
         alone.add(certificate.clone().into_owned()).is_ok()
-            && alone.roots.iter().all(|root| self.roots.roots.contains(root))
+            && alone
+                .roots
+                .iter()
+                .all(|root| self.roots.roots.contains(root))
     }
 }
 
@@ -49,7 +55,9 @@ impl ServerCertVerifier for NamedServer {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let (original, certificate) = (certificate, &readable(certificate));
-        let verified = self.usual.verify_server_cert(certificate, others, server, ocsp, now);
+        let verified = self
+            .usual
+            .verify_server_cert(certificate, others, server, ocsp, now);
         let refused = match &verified {
             Err(Error::InvalidCertificate(refused)) => refused,
             _ => return verified,
@@ -85,7 +93,8 @@ impl ServerCertVerifier for NamedServer {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, &readable(certificate), signed)
+        self.usual
+            .verify_tls12_signature(message, &readable(certificate), signed)
     }
 
     fn verify_tls13_signature(
@@ -94,7 +103,8 @@ impl ServerCertVerifier for NamedServer {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, &readable(certificate), signed)
+        self.usual
+            .verify_tls13_signature(message, &readable(certificate), signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -124,7 +134,11 @@ mod tests {
         if let Some(year) = until {
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
         }
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+        params
+            .self_signed(&KeyPair::generate().unwrap())
+            .unwrap()
+            .der()
+            .clone()
     }
 
     #[test]
@@ -139,7 +153,9 @@ mod tests {
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_790_000_000));
         let accepts = |certificate, name| {
             let name = ServerName::try_from(name).unwrap();
-            verifier.verify_server_cert(certificate, &[], &name, &[], now).is_ok()
+            verifier
+                .verify_server_cert(certificate, &[], &name, &[], now)
+                .is_ok()
         };
         assert!(accepts(&trusted, "web") && accepts(&nameless, "web"));
         assert!(!accepts(&trusted, "another") && !accepts(&other, "web") && !accepts(&old, "web"));
@@ -151,19 +167,29 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(until, 1, 1);
         let newer = params.self_signed(pair).unwrap();
         let parts = sequence(newer.der()).unwrap();
-        let (fields, algorithm) =
-            (element(SEQUENCE, &[&parts[0].content[5..]]).unwrap(), parts[1].whole.to_vec());
+        let (fields, algorithm) = (
+            element(SEQUENCE, &[&parts[0].content[5..]]).unwrap(),
+            parts[1].whole.to_vec(),
+        );
         let signature = element(0x03, &[&[0], &pair.sign(&fields).unwrap()]).unwrap();
-        element(SEQUENCE, &[&fields, &algorithm, &signature]).unwrap().into()
+        element(SEQUENCE, &[&fields, &algorithm, &signature])
+            .unwrap()
+            .into()
     }
 
     #[tokio::test]
     async fn a_named_certificate_of_version_1_is_accepted_with_its_key_and_in_its_time() {
         let [right_key, other] = [KeyPair::generate().unwrap(), KeyPair::generate().unwrap()];
-        let (named, ended) = (old_certificate(&right_key, 2999), old_certificate(&right_key, 2001));
+        let (named, ended) = (
+            old_certificate(&right_key, 2999),
+            old_certificate(&right_key, 2001),
+        );
         let mut roots = RootCertStore::empty();
         roots.add(named.clone()).unwrap();
-        let credentials = Credentials { roots: Some(roots), identity: None };
+        let credentials = Credentials {
+            roots: Some(roots),
+            identity: None,
+        };
         let client = Arc::new(credentials.client_config(true).0);
         for (shown, pair, expected) in [
             (&named, &right_key, true),
@@ -177,7 +203,9 @@ mod tests {
                 let identity = SingleCertAndKey::from(CertifiedKey::new(vec![shown.clone()], key));
                 let server = ServerConfig::builder_with_provider(provider());
                 let server = server.with_protocol_versions(&[version]).unwrap();
-                let server = server.with_no_client_auth().with_cert_resolver(Arc::new(identity));
+                let server = server
+                    .with_no_client_auth()
+                    .with_cert_resolver(Arc::new(identity));
                 let (near, far) = tokio::io::duplex(1 << 16);
                 let accepting = TlsAcceptor::from(Arc::new(server)).accept(far);
                 let (client, _) = tokio::join!(shake(client.clone(), &["web"], near), accepting);

@@ -14,7 +14,9 @@ use super::curves::provider as own;
 
 /// The provider for connections of the client.
 pub fn provider() -> Arc<CryptoProvider> {
-    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(own()))
+    CryptoProvider::get_default()
+        .cloned()
+        .unwrap_or_else(|| Arc::new(own()))
 }
 
 #[cfg(all(feature = "ring", not(feature = "curves")))]
@@ -31,7 +33,10 @@ fn own() -> CryptoProvider {
 #[cfg(any(test, not(feature = "ring")))]
 fn without_ring(can_run_graviola: bool) -> CryptoProvider {
     match can_run_graviola {
-        #[cfg(all(feature = "graviola", any(target_arch = "x86_64", target_arch = "aarch64")))]
+        #[cfg(all(
+            feature = "graviola",
+            any(target_arch = "x86_64", target_arch = "aarch64")
+        ))]
         true => rustls_graviola::default_provider(),
         _ => basic::provider(),
     }
@@ -115,7 +120,10 @@ mod tests {
             assert!(answer == DATA);
         };
         let answering = async {
-            let mut stream = TlsAcceptor::from(Arc::new(agent)).accept(far).await.unwrap();
+            let mut stream = TlsAcceptor::from(Arc::new(agent))
+                .accept(far)
+                .await
+                .unwrap();
             let mut request = vec![0; DATA.len()];
             stream.read_exact(&mut request).await.unwrap();
             stream.write_all(&request).await.unwrap();
@@ -143,6 +151,9 @@ mod tests {
             let key = PrivateSec1KeyDer::from(pairs[0].serialize_der().split_off(29));
             talk(provider(), &pairs[0], key.into(), NamedGroup::secp256r1).await;
         }
-        assert!(CryptoProvider::get_default().is_none(), "the program has not chosen one");
+        assert!(
+            CryptoProvider::get_default().is_none(),
+            "the program has not chosen one"
+        );
     }
 }

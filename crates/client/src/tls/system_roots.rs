@@ -115,7 +115,10 @@ mod tests {
     fn certificate() -> String {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
+        params
+            .self_signed(&KeyPair::generate().unwrap())
+            .unwrap()
+            .pem()
     }
 
     #[test]
@@ -124,13 +127,20 @@ mod tests {
         let bundle = tempfile::NamedTempFile::new().unwrap();
         let shared = certificate();
         fs::write(&bundle, format!("{shared}{}", certificate())).unwrap();
-        fs::write(directory.path().join("shared.pem"), shared.replace('\n', "\r\n")).unwrap();
+        fs::write(
+            directory.path().join("shared.pem"),
+            shared.replace('\n', "\r\n"),
+        )
+        .unwrap();
         fs::write(directory.path().join("own.pem"), certificate()).unwrap();
         fs::write(directory.path().join("README"), "no certificate").unwrap();
         let directories = [directory.path().join("absent"), directory.path().to_owned()];
         assert_eq!(load_from(Some(bundle.path()), &[]).unwrap().len(), 2);
         assert_eq!(load_from(None, &directories).unwrap().len(), 2);
-        assert_eq!(load_from(Some(bundle.path()), &directories).unwrap().len(), 3);
+        assert_eq!(
+            load_from(Some(bundle.path()), &directories).unwrap().len(),
+            3
+        );
     }
 
     #[test]
@@ -139,9 +149,17 @@ mod tests {
         let bundle = directory.path().join("own.pem");
         fs::write(&bundle, "no certificate").unwrap();
         let why = load_from(Some(&bundle), &[]).unwrap_err().to_string();
-        assert_eq!(why, format!("{bundle:?}, for TLS: it contains no root certificate"));
+        assert_eq!(
+            why,
+            format!("{bundle:?}, for TLS: it contains no root certificate")
+        );
         fs::write(directory.path().join("a.pem"), certificate()).unwrap();
-        assert_eq!(load_from(Some(&bundle), &[directory.path().to_owned()]).unwrap().len(), 1);
+        assert_eq!(
+            load_from(Some(&bundle), &[directory.path().to_owned()])
+                .unwrap()
+                .len(),
+            1
+        );
     }
 
     #[test]
@@ -149,7 +167,11 @@ mod tests {
         let bundle = tempfile::NamedTempFile::new().unwrap();
         let mut cache = RootCache(None);
         let mut count_at = |now_s, in_keychain| {
-            fs::write(&bundle, String::from_iter((0..in_keychain).map(|_| certificate()))).unwrap();
+            fs::write(
+                &bundle,
+                String::from_iter((0..in_keychain).map(|_| certificate())),
+            )
+            .unwrap();
             let read = || load_from(Some(bundle.path()), &[]).unwrap_or(RootCertStore::empty());
             cache.roots(Duration::from_secs(now_s), read).len()
         };
@@ -164,9 +186,21 @@ mod tests {
     fn an_apple_double_file_in_a_directory_of_roots_does_no_harm() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("ca.pem"), certificate()).unwrap();
-        fs::write(directory.path().join("._ca.pem"), b"\0\x05\x16\x07\0\x02\0\0\xa3").unwrap();
-        assert_eq!(load_from(None, &[directory.path().to_owned()]).unwrap().len(), 1);
-        let files = TlsFiles { ca_path: Some(directory.path().to_owned()), ..TlsFiles::default() };
+        fs::write(
+            directory.path().join("._ca.pem"),
+            b"\0\x05\x16\x07\0\x02\0\0\xa3",
+        )
+        .unwrap();
+        assert_eq!(
+            load_from(None, &[directory.path().to_owned()])
+                .unwrap()
+                .len(),
+            1
+        );
+        let files = TlsFiles {
+            ca_path: Some(directory.path().to_owned()),
+            ..TlsFiles::default()
+        };
         assert_eq!(roots(&files).unwrap().unwrap().len(), 1);
     }
 

@@ -148,12 +148,18 @@ pub(crate) fn compare_soon(state: &mut State) {
 
 /// The comparison is due.
 pub(crate) fn on_full_sync(state: &mut State) {
-    state.sync.reading.take_if(|reading| reading.until <= state.now);
+    state
+        .sync
+        .reading
+        .take_if(|reading| reading.until <= state.now);
     let is_busy = !state.sync.under_way.is_empty() || state.sync.reading.is_some();
     state.sync.is_comparison_postponed = is_busy;
     if is_busy {
         // `flush` starts it once the queue is empty. The timer covers a queue that never is.
-        state.schedule.timers.set(Timer::FullSync, state.now + RETRY_FIRST);
+        state
+            .schedule
+            .timers
+            .set(Timer::FullSync, state.now + RETRY_FIRST);
         return;
     }
     state.sync.is_held = false;
@@ -165,7 +171,11 @@ pub(crate) fn on_full_sync(state: &mut State) {
 
 fn read_catalog(state: &mut State, is_full: bool) {
     let until = state.now + READ_TIME_MAX;
-    state.sync.reading = Some(Reading { since: SortedSet::new(), is_full, until });
+    state.sync.reading = Some(Reading {
+        since: SortedSet::new(),
+        is_full,
+        until,
+    });
     state.sync.reads_first = false;
     state.effects.push(Effect::ReadCatalog);
 }
@@ -187,21 +197,31 @@ pub(crate) fn flush(state: &mut State) {
         return;
     }
     // One write has one token.
-    let mut callers = state.sync.queue.values().map(|item| catalog_tokens::caller_of(state, item));
+    let mut callers = state
+        .sync
+        .queue
+        .values()
+        .map(|item| catalog_tokens::caller_of(state, item));
     let caller = callers.next().unwrap_or_default();
-    let items =
-        1 + callers.take(state.sync.items_max - 1).take_while(|next| *next == caller).count();
+    let items = 1 + callers
+        .take(state.sync.items_max - 1)
+        .take_while(|next| *next == caller)
+        .count();
     state.tokens.of_write = caller;
     let (sync, mut bytes) = (&mut state.sync, 0);
     while sync.under_way.len() < items && bytes < ENTRY_BYTES_MAX {
-        let Some((position, item)) = sync.queue.pop_first() else { break };
+        let Some((position, item)) = sync.queue.pop_first() else {
+            break;
+        };
         bytes += match &item {
-            Item::Service(id) => {
-                state.services.get(id).map_or(0, |service| size_limits::in_entry(&service.row))
-            }
-            Item::Check(id) => {
-                state.checks.get(id).map_or(0, |check| size_limits::in_entry(&check.row))
-            }
+            Item::Service(id) => state
+                .services
+                .get(id)
+                .map_or(0, |service| size_limits::in_entry(&service.row)),
+            Item::Check(id) => state
+                .checks
+                .get(id)
+                .map_or(0, |check| size_limits::in_entry(&check.row)),
             Item::Node => 0,
         };
         sync.positions.remove(&item);
@@ -242,7 +262,10 @@ pub(crate) fn on_proposed(state: &mut State, result: WriteResult) {
         sync.failures = 0;
         sync.items_max = (sync.items_max * 2).min(ITEMS_PER_ENTRY_MAX);
         sync.node_is_synced |= writes_node(&state.tokens, &written);
-        state.tokens.of_removed.retain(|item, _| sync.is_queued(item));
+        state
+            .tokens
+            .of_removed
+            .retain(|item, _| sync.is_queued(item));
         for (_, item) in &written {
             sync.uncertain.remove(item);
             if let Item::Service(id) = item
@@ -252,7 +275,9 @@ pub(crate) fn on_proposed(state: &mut State, result: WriteResult) {
                 service.has_new_tags = false;
             }
         }
-        written.iter().for_each(|(_, item)| catalog_tokens::note_written(state, item));
+        written
+            .iter()
+            .for_each(|(_, item)| catalog_tokens::note_written(state, item));
         return;
     }
     sync.items_max = (written.len() / 2).max(1);
@@ -273,7 +298,9 @@ fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
         if state.tokens.repeated.remove(item) {
             return;
         }
-        state.effects.push(Effect::Note(Note::Denied(item.to_string())));
+        state
+            .effects
+            .push(Effect::Note(Note::Denied(item.to_string())));
         return catalog_tokens::note_denied(state, item);
     }
     sync.items_max = written.len() / 2;
@@ -305,7 +332,9 @@ fn compare_after_failure(state: &mut State) {
     sync.failures = sync.failures.saturating_add(1);
     let doubled = RETRY_FIRST * 2_u32.saturating_pow(sync.failures.min(8) - 1);
     let wait = doubled.min(RETRY_LONGEST);
-    state.effects.push(Effect::Note(Note::SyncFailed { waiting: sync.queue.len() }));
+    state.effects.push(Effect::Note(Note::SyncFailed {
+        waiting: sync.queue.len(),
+    }));
     // The jitter keeps agents that failed together from retrying together.
     let wait = wait - state.schedule.random(wait / 4);
     state.schedule.timers.set(Timer::FullSync, state.now + wait);
@@ -313,12 +342,16 @@ fn compare_after_failure(state: &mut State) {
 
 /// The catalog has been read: queue the differences.
 pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
-    let Some(Reading { since, is_full, .. }) = state.sync.reading.take() else { return };
+    let Some(Reading { since, is_full, .. }) = state.sync.reading.take() else {
+        return;
+    };
     let in_catalog =
         || other_agent(&state.settings.node, snapshot).map(|node| node.address.clone());
     if let Some(address) = state.sync.name_holder.clone().or_else(in_catalog) {
         if state.now >= *state.sync.name_taken_since.get_or_insert(state.now) + NAME_TAKEN_GRACE {
-            state.effects.push(Effect::Note(Note::NameTaken { address }));
+            state
+                .effects
+                .push(Effect::Note(Note::NameTaken { address }));
         }
         state.sync.reads_first = true;
         return compare_after_failure(state);
@@ -353,9 +386,13 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
 
 /// The token of a service may not create its node.
 fn queue_node_first(state: &mut State) {
-    let Some((first, item)) = state.sync.queue.first_key_value() else { return };
+    let Some((first, item)) = state.sync.queue.first_key_value() else {
+        return;
+    };
     let has_own_token = catalog_tokens::caller_of(state, item) != state.tokens.of_node();
-    let Some(position) = first.checked_sub(1).filter(|_| has_own_token) else { return };
+    let Some(position) = first.checked_sub(1).filter(|_| has_own_token) else {
+        return;
+    };
     if let Some(later) = state.sync.positions.insert(Item::Node, position) {
         state.sync.queue.remove(&later);
     }
@@ -396,7 +433,9 @@ fn compare_services(
             }
             let item = Item::Service(in_catalog.id.clone());
             if is_full && !state.sync.is_queued(&item) {
-                state.effects.push(Effect::Note(Note::NotOurs { id: in_catalog.id.to_string() }));
+                state.effects.push(Effect::Note(Note::NotOurs {
+                    id: in_catalog.id.to_string(),
+                }));
             }
             differs.insert(item);
             continue;
@@ -405,9 +444,10 @@ fn compare_services(
         if service.leaves_tags() && service.row.tags.as_ref() != Some(&tags) {
             service.take_tags(tags);
             state.journal.put(&Line::Service(service.persisted.clone()));
-            state
-                .effects
-                .publish(Change::Service(in_catalog.id.clone(), Some(service.row.clone())));
+            state.effects.publish(Change::Service(
+                in_catalog.id.clone(),
+                Some(service.row.clone()),
+            ));
         }
         if !service.is_synced(in_catalog) {
             differs.insert(Item::Service(in_catalog.id.clone()));
@@ -436,7 +476,11 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
             differs.insert(item);
             continue;
         }
-        let waits = state.schedule.timers.get(&Timer::Output(in_catalog.id.clone())).is_some();
+        let waits = state
+            .schedule
+            .timers
+            .get(&Timer::Output(in_catalog.id.clone()))
+            .is_some();
         if check.is_synced(in_catalog, waits) {
             continue;
         }
@@ -455,15 +499,24 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
     let node = &state.settings.node;
     let skip_node_update =
         state.sync.node_is_synced || !writes_node(&state.tokens, &state.sync.under_way);
-    let register =
-        || Register { node: node.clone(), skip_node_update, service: None, checks: Vec::new() };
-    let deregister = || Deregister { node: node.node.clone(), ..Deregister::default() };
+    let register = || Register {
+        node: node.clone(),
+        skip_node_update,
+        service: None,
+        checks: Vec::new(),
+    };
+    let deregister = || Deregister {
+        node: node.node.clone(),
+        ..Deregister::default()
+    };
     let mut registers: SortedMap<ServiceId, Register> = SortedMap::new();
     let mut deregisters = Vec::new();
     for (_, item) in &state.sync.under_way {
         match item {
             Item::Node => {
-                registers.entry(ServiceId::default()).or_insert_with(register);
+                registers
+                    .entry(ServiceId::default())
+                    .or_insert_with(register);
             }
             Item::Service(id) => match state.services.get(id) {
                 Some(service) => {
@@ -471,7 +524,10 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
                     of_service.service = Some(service.row.as_ref().clone());
                 }
                 None => {
-                    deregisters.push(Deregister { service_id: Some(id.clone()), ..deregister() });
+                    deregisters.push(Deregister {
+                        service_id: Some(id.clone()),
+                        ..deregister()
+                    });
                 }
             },
             Item::Check(id) => match state.checks.get(id) {
@@ -480,12 +536,17 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
                     let of_service = registers.entry(service).or_insert_with(register);
                     of_service.checks.push(check.row.as_ref().clone());
                 }
-                None => deregisters.push(Deregister { check_id: Some(id.clone()), ..deregister() }),
+                None => deregisters.push(Deregister {
+                    check_id: Some(id.clone()),
+                    ..deregister()
+                }),
             },
         }
     }
     // Once one registration has created the node, the others need not repeat most of its row.
-    let with_service = registers.values_mut().filter(|it| skip_node_update && it.service.is_some());
+    let with_service = registers
+        .values_mut()
+        .filter(|it| skip_node_update && it.service.is_some());
     for Register { node, .. } in with_service.skip(1) {
         (node.meta, node.tagged_addresses) = (None, None);
     }

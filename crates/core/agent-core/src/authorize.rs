@@ -28,9 +28,9 @@ pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Re
     let check = |id: &CheckId| match (state.checks.get(id), id.as_str()) {
         (Some(old), _) => owner(&old.persisted.service),
         (None, SERF_HEALTH | NODE_MAINTENANCE_CHECK) => owner(&ServiceId::default()),
-        (None, id) => {
-            id.strip_prefix(SERVICE_MAINTENANCE_CHECK).map_or(Ok(()), |id| owner(&id.into()))
-        }
+        (None, id) => id
+            .strip_prefix(SERVICE_MAINTENANCE_CHECK)
+            .map_or(Ok(()), |id| owner(&id.into())),
     };
     match request {
         _ if *rights == Rights::All => Ok(()),

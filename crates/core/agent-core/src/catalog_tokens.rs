@@ -48,28 +48,47 @@ impl SyncTokens {
 /// The token with which an item is written.
 pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
     let tokens = &state.tokens.of_agent;
-    let or_files =
-        |token: Caller, is_declared| if is_declared { token.or(&tokens.files) } else { token };
+    let or_files = |token: Caller, is_declared| {
+        if is_declared {
+            token.or(&tokens.files)
+        } else {
+            token
+        }
+    };
     let of_service = |id: &ServiceId| {
         let persisted = &state.services.get(id)?.persisted;
-        Some(or_files(persisted.definition.token.as_str().into(), persisted.is_declared))
+        Some(or_files(
+            persisted.definition.token.as_str().into(),
+            persisted.is_declared,
+        ))
     };
     let registered = match item {
         Item::Node => None,
         Item::Service(id) => of_service(id),
         Item::Check(id) => state.checks.get(id).map(|check| {
-            let token =
-                check.persisted.token.or(&of_service(&check.persisted.service).unwrap_or_default());
+            let token = check
+                .persisted
+                .token
+                .or(&of_service(&check.persisted.service).unwrap_or_default());
             // The agent vouches for the node checks in its files, unless they read other nodes.
             let is_own = check.is_declared
                 && check.persisted.service.is_empty()
                 && !matches!(check.plan.run, Run::Follow(..));
-            let of_node = if is_own { &tokens.agent } else { &Caller::Anonymous };
+            let of_node = if is_own {
+                &tokens.agent
+            } else {
+                &Caller::Anonymous
+            };
             or_files(token.or(of_node), check.is_declared)
         }),
     };
-    let removed =
-        || tokens.agent.or(state.tokens.of_removed.get(item).unwrap_or(&Caller::Anonymous));
+    let removed = || {
+        tokens.agent.or(state
+            .tokens
+            .of_removed
+            .get(item)
+            .unwrap_or(&Caller::Anonymous))
+    };
     registered.unwrap_or_else(removed).or(&tokens.default)
 }
 
@@ -95,13 +114,22 @@ pub(crate) fn registrations(state: &State) -> Vec<Registration> {
             service.is_empty() || check.caller != caller_of(state, &Item::Service(service.clone()))
         })
     });
-    state.services.keys().map(|id| of(Item::Service(id.clone()), id)).chain(checks).collect()
+    state
+        .services
+        .keys()
+        .map(|id| of(Item::Service(id.clone()), id))
+        .chain(checks)
+        .collect()
 }
 
 /// To be called before an item is removed. The token that removes it is valid now, and the one that
 /// registered it may have ended.
 pub(crate) fn keep_token(state: &mut State, item: Item) {
-    let SyncTokens { of_agent, of_request, .. } = &state.tokens;
+    let SyncTokens {
+        of_agent,
+        of_request,
+        ..
+    } = &state.tokens;
     if !of_agent.agent.is_anonymous() {
         return;
     }
@@ -115,7 +143,9 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
         None => Resource::Node.write(&state.settings.node.node),
     };
     let remover = of_request.caller().filter(|_| of_request.allows(need));
-    let caller = remover.unwrap_or(&Caller::Anonymous).or(&caller_of(state, &item));
+    let caller = remover
+        .unwrap_or(&Caller::Anonymous)
+        .or(&caller_of(state, &item));
     if caller != of_agent.default {
         state.tokens.of_removed.entry(item).or_insert(caller);
     }
@@ -153,12 +183,18 @@ fn schedule_repeat(state: &mut State) {
 
 /// Queues the denied items whose turn it is.
 pub(crate) fn on_retry_due(state: &mut State) {
-    let SyncTokens { denied, repeated, last_repeated, .. } = &mut state.tokens;
+    let SyncTokens {
+        denied,
+        repeated,
+        last_repeated,
+        ..
+    } = &mut state.tokens;
     if denied.is_empty() {
         return;
     }
-    let (earlier, later): (Vec<_>, Vec<_>) =
-        denied.iter().partition(|item| Some(*item) <= last_repeated.as_ref());
+    let (earlier, later): (Vec<_>, Vec<_>) = denied
+        .iter()
+        .partition(|item| Some(*item) <= last_repeated.as_ref());
     let mut due = Vec::from_iter(later.into_iter().chain(earlier).take(REPEATED_ITEMS_MAX));
     *last_repeated = due.last().copied().cloned();
     // A service must be written before its checks.
@@ -214,7 +250,11 @@ fn is_registered(state: &State, item: &Item) -> bool {
 /// False if a comparison is due by then anyway.
 fn compare_within(state: &mut State, wait: Duration) -> bool {
     let due = state.now + wait;
-    let is_earlier = state.schedule.timers.get(&Timer::FullSync).is_none_or(|at| due < at);
+    let is_earlier = state
+        .schedule
+        .timers
+        .get(&Timer::FullSync)
+        .is_none_or(|at| due < at);
     if is_earlier {
         state.schedule.timers.set(Timer::FullSync, due);
     }

@@ -30,7 +30,9 @@ pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedFie
 
 /// The fields of a registration. Those that the state does not use are JSON within a string.
 fn fields<T: Serialize + ?Sized>(of: &T) -> Map<String, Value> {
-    let Ok(Value::Object(mut fields)) = serde_json::to_value(of) else { return Map::new() };
+    let Ok(Value::Object(mut fields)) = serde_json::to_value(of) else {
+        return Map::new();
+    };
     if let Some(Value::String(others)) = fields.remove(OTHERS)
         && let Ok(Value::Object(others)) = serde_json::from_slice(others.as_bytes())
     {
@@ -50,7 +52,12 @@ impl ChangedField {
         if has_settings && !PUBLIC.contains(&self.name.as_str()) {
             return self.name.clone();
         }
-        format!("{}: {} -> {}", self.name, short_text(&self.old), short_text(&self.new))
+        format!(
+            "{}: {} -> {}",
+            self.name,
+            short_text(&self.old),
+            short_text(&self.new)
+        )
     }
 }
 
@@ -81,7 +88,10 @@ fn value_text(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Array(values) => joined(values.iter().map(value_text).collect()),
         Value::Object(fields) => joined(
-            fields.iter().map(|(name, value)| format!("{name}={}", value_text(value))).collect(),
+            fields
+                .iter()
+                .map(|(name, value)| format!("{name}={}", value_text(value)))
+                .collect(),
         ),
         other => other.to_string(),
     }
@@ -98,7 +108,11 @@ mod tests {
 
     #[test]
     fn only_what_differs_is_shown() {
-        let old = ServiceRow { id: "web1".into(), port: 80, ..ServiceRow::default() };
+        let old = ServiceRow {
+            id: "web1".into(),
+            port: 80,
+            ..ServiceRow::default()
+        };
         let new = ServiceRow {
             port: 81,
             tags: Some(Tags::from(vec!["a".to_owned(), "b".to_owned()])),
@@ -106,7 +120,10 @@ mod tests {
             other: OtherFields(r#"{"EnableTagOverride":true}"#.into()),
             ..old.clone()
         };
-        let texts: Vec<_> = changed_fields(&old, &new).iter().map(ChangedField::to_text).collect();
+        let texts: Vec<_> = changed_fields(&old, &new)
+            .iter()
+            .map(ChangedField::to_text)
+            .collect();
         let expected = [
             "EnableTagOverride: none -> true",
             "Meta: none -> v=2",
@@ -120,15 +137,25 @@ mod tests {
     #[test]
     fn no_line_has_a_password_or_a_long_value() {
         let proxy = |password| format!(r#"{{"Proxy":{{"Config":{{"password":"{password}"}}}}}}"#);
-        let old = ServiceRow { other: OtherFields(proxy("one").into()), ..ServiceRow::default() };
+        let old = ServiceRow {
+            other: OtherFields(proxy("one").into()),
+            ..ServiceRow::default()
+        };
         let new = ServiceRow {
             other: OtherFields(proxy("two").into()),
             tags: Some(Tags::from(vec!["\u{fc}".repeat(70), "b".repeat(70)])),
             ..old.clone()
         };
-        let tags = format!("Tags: none -> {},{}...", "\u{fc}".repeat(70), "b".repeat(29));
+        let tags = format!(
+            "Tags: none -> {},{}...",
+            "\u{fc}".repeat(70),
+            "b".repeat(29)
+        );
         let texts = |old, new| -> Vec<_> {
-            changed_fields(old, new).iter().map(ChangedField::to_text).collect()
+            changed_fields(old, new)
+                .iter()
+                .map(ChangedField::to_text)
+                .collect()
         };
         assert_eq!(texts(&old, &new), ["Proxy", &tags]);
         assert_eq!(texts(&old, &ServiceRow::default()), ["Proxy"]);

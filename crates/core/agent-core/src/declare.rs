@@ -68,14 +68,18 @@ fn validate(state: &State, declared: Declarations) -> Validation {
             label = format!("{label} at {source}");
         }
         let ready = validation.service(state, definition, &mut ports, &label);
-        validation.refusals.extend(ready.err().map(|error| error.about(&label)));
+        validation
+            .refusals
+            .extend(ready.err().map(|error| error.about(&label)));
     }
     let all_services_are_known = validation.refusals.is_empty();
     for (at, check) in declared.checks.into_iter().enumerate() {
         let label = label("check", at, [&check.name, &check.id]);
         match validation.check(state, check, &label) {
             Err(RequestError::NotFound(_)) if !all_services_are_known => {}
-            done => validation.refusals.extend(done.err().map(|error| error.about(&label))),
+            done => validation
+                .refusals
+                .extend(done.err().map(|error| error.about(&label))),
         }
     }
     validation
@@ -84,7 +88,10 @@ fn validate(state: &State, declared: Declarations) -> Validation {
 /// The name of a definition for errors.
 fn label(kind: &str, at: usize, names: [&String; 2]) -> String {
     let name = names.into_iter().find(|name| !name.is_empty());
-    name.map_or_else(|| format!("{kind}s[{at}]"), |name| format!("{kind} {name:?}"))
+    name.map_or_else(
+        || format!("{kind}s[{at}]"),
+        |name| format!("{kind} {name:?}"),
+    )
 }
 
 impl Validation {
@@ -119,8 +126,10 @@ impl Validation {
         let of = ServiceId::from(check.service_id.as_str());
         let here = self.services.get(&of).map(|ready| &ready.service);
         // A service that the files no longer declare is removed after this.
-        let registered =
-            here.or(state.services.get(&of).filter(|service| !service.persisted.is_declared));
+        let registered = here.or(state
+            .services
+            .get(&of)
+            .filter(|service| !service.persisted.is_declared));
         let ready = register::ready_check(state, check, registered, Origin::File)?;
         self.take_id(&ready.id, label)?;
         self.checks.push(ready);
@@ -142,16 +151,27 @@ impl Validation {
 
 /// Removes the services and checks that are no longer declared.
 fn drop_others(state: &mut State, services: &SortedSet<ServiceId>, checks: &SortedSet<CheckId>) {
-    let declared = state.services.iter().filter(|(_, service)| service.persisted.is_declared);
-    let gone: Vec<ServiceId> =
-        declared.map(|(id, _)| id.clone()).filter(|id| !services.contains(id)).collect();
+    let declared = state
+        .services
+        .iter()
+        .filter(|(_, service)| service.persisted.is_declared);
+    let gone: Vec<ServiceId> = declared
+        .map(|(id, _)| id.clone())
+        .filter(|id| !services.contains(id))
+        .collect();
     for id in gone {
         // A sidecar is removed with its service, so it may be gone already.
         let _ = register::remove_service(state, &id);
     }
-    let declared = state.checks.by_id().iter().filter(|(_, check)| check.is_declared);
-    let gone: Vec<CheckId> =
-        declared.map(|(id, _)| id.clone()).filter(|id| !checks.contains(id)).collect();
+    let declared = state
+        .checks
+        .by_id()
+        .iter()
+        .filter(|(_, check)| check.is_declared);
+    let gone: Vec<CheckId> = declared
+        .map(|(id, _)| id.clone())
+        .filter(|id| !checks.contains(id))
+        .collect();
     for id in gone {
         register::drop_check(state, &id);
     }

@@ -20,18 +20,31 @@ pub(crate) fn of(state: &State, now: Duration, service: &ServiceId) -> BTreeMap<
     let mut ids = state.checks.of_service(service);
     ids.extend(state.checks.of_service(&ServiceId::default()));
     let checks = ids.iter().filter_map(|id| state.checks.get(id));
-    checks.map(|check| (check.row.id.clone(), runs(state, now, check))).collect_map()
+    checks
+        .map(|check| (check.row.id.clone(), runs(state, now, check)))
+        .collect_map()
 }
 
 /// The port that a check tests, if the clients of its service get another one.
 fn other_port(state: &State, check: &Check) -> Option<u16> {
     // A check that goes through a proxy has a port of its own there.
-    let Run::Probe(probe) = &check.plan.run else { return None };
+    let Run::Probe(probe) = &check.plan.run else {
+        return None;
+    };
     let port = probe.spec.port().filter(|_| check.listener.is_none())?;
     let service = state.services.get(&check.persisted.service)?;
-    let named = service.persisted.definition.ports.iter().flatten().map(|named| named.port);
-    let mut known =
-        [service.row.port].into_iter().chain(named).filter(|port| *port != 0).peekable();
+    let named = service
+        .persisted
+        .definition
+        .ports
+        .iter()
+        .flatten()
+        .map(|named| named.port);
+    let mut known = [service.row.port]
+        .into_iter()
+        .chain(named)
+        .filter(|port| *port != 0)
+        .peekable();
     (known.peek().is_some() && known.all(|known| known != i64::from(port))).then_some(port)
 }
 
@@ -39,7 +52,9 @@ pub(crate) fn runs(state: &State, now: Duration, check: &Check) -> WhyRuns {
     let (id, history) = (&check.row.id, &check.history);
     let left = |timer: Timer| {
         let at = state.schedule.timers.get(&timer);
-        at.map(|at| at.saturating_sub(now)).unwrap_or_default().into()
+        at.map(|at| at.saturating_sub(now))
+            .unwrap_or_default()
+            .into()
     };
     let held = state.settings.flap.filter(|_| check.flap.is_held);
     WhyRuns {

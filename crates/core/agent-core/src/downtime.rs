@@ -59,13 +59,20 @@ impl Heartbeat {
         if last_write_unix_time >= boot_unix_time {
             now
         } else {
-            Heartbeat { unix_time: last_write_unix_time, uptime: Duration::ZERO }
+            Heartbeat {
+                unix_time: last_write_unix_time,
+                uptime: Duration::ZERO,
+            }
         }
     }
 
     /// The content of the file. Its length is fixed, so that it can be overwritten in place.
     pub fn encode(self) -> String {
-        format!("{:020} {:020}\n", self.unix_time.as_millis(), self.uptime.as_millis())
+        format!(
+            "{:020} {:020}\n",
+            self.unix_time.as_millis(),
+            self.uptime.as_millis()
+        )
     }
 
     /// Reads the content of the file. Returns `None` if it is damaged.
@@ -84,7 +91,9 @@ impl Heartbeat {
 pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downtime) {
     match downtime {
         Downtime::Brief => return,
-        Downtime::Long => saved.states.retain(|_, state| state.until_wall_ms.is_some()),
+        Downtime::Long => saved
+            .states
+            .retain(|_, state| state.until_wall_ms.is_some()),
         Downtime::Reboot => saved.states.retain(|id, _| is_drain(id)),
     }
     // The statuses in the catalog are as old as the saved ones.
@@ -92,12 +101,15 @@ pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downti
     // Only the checks that programs have registered are saved. They start as critical whatever
     // their initial status is, because those programs may no longer run.
     for id in saved.checks.keys().filter(|id| !is_drain(id)) {
-        saved.states.entry(id.clone()).or_insert_with(|| PersistedState {
-            check: id.clone(),
-            status: CheckStatus::Critical,
-            output: String::new(),
-            until_wall_ms: None,
-        });
+        saved
+            .states
+            .entry(id.clone())
+            .or_insert_with(|| PersistedState {
+                check: id.clone(),
+                status: CheckStatus::Critical,
+                output: String::new(),
+                until_wall_ms: None,
+            });
     }
 }
 

@@ -102,13 +102,25 @@ pub enum Note {
         every: Duration,
     },
     /// The `OutputMaxSize` of a check is above that of the agent.
-    OutputLimitLowered { check: CheckId, configured_bytes: i64, used_bytes: usize },
+    OutputLimitLowered {
+        check: CheckId,
+        configured_bytes: i64,
+        used_bytes: usize,
+    },
     /// The `DeregisterCriticalServiceAfter` of a check is below the minimum.
-    RemovalDelayed { check: CheckId, configured: Duration, used: Duration },
+    RemovalDelayed {
+        check: CheckId,
+        configured: Duration,
+        used: Duration,
+    },
     /// No port is free for this check's listener: the check does not use its proxy.
     NotExposed { check: CheckId },
     /// A service was removed because this check was critical for longer than its definition allows.
-    ServiceRemoved { service: ServiceId, name: ServiceName, check: CheckId },
+    ServiceRemoved {
+        service: ServiceId,
+        name: ServiceName,
+        check: CheckId,
+    },
     /// The catalog has a service or check that is not registered here. The agent removes it.
     NotOurs { id: String },
     /// Another agent that is alive has the name of this one. Nothing is written until it is gone.

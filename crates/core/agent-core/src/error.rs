@@ -60,6 +60,9 @@ mod tests {
     #[test]
     fn an_error_about_a_definition_has_one_line() {
         let error = RequestError::Invalid("1 error occurred:\n\t* no service a\nb\n".to_owned());
-        assert_eq!(error.about("c\nd").to_string(), r"c\nd: 1 error occurred: * no service a\nb");
+        assert_eq!(
+            error.about("c\nd").to_string(),
+            r"c\nd: 1 error occurred: * no service a\nb"
+        );
     }
 }

@@ -113,14 +113,20 @@ impl AgentCore {
         let declared = std::mem::take(&mut settings.declared);
         let mut state = State::new(settings);
         if persisted.torn_bytes > 0 {
-            state.effects.push(Effect::Note(Note::Torn { bytes: persisted.torn_bytes }));
+            state.effects.push(Effect::Note(Note::Torn {
+                bytes: persisted.torn_bytes,
+            }));
         }
         restore::restore(&mut state, persisted, declared)?;
         if downtime != Downtime::Brief {
             journal::rewrite_now(&mut state);
         }
         anti_entropy::compare_soon(&mut state);
-        Ok(AgentCore { state, waiting: SortedMap::new(), downtime })
+        Ok(AgentCore {
+            state,
+            waiting: SortedMap::new(),
+            downtime,
+        })
     }
 
     /// False while the file of registrations may still contain results that this start has
@@ -169,7 +175,10 @@ impl AgentCore {
 
     /// True if the write under way only repeats denied ones, so that another denial is no news.
     pub fn is_repeating_denied(&self) -> bool {
-        self.state.sync.items_under_way().all(|item| self.state.tokens.repeated.contains(item))
+        self.state
+            .sync
+            .items_under_way()
+            .all(|item| self.state.tokens.repeated.contains(item))
     }
 
     /// The listeners that the proxy of a service opens for its checks.
@@ -214,7 +223,11 @@ impl AgentCore {
     /// Handles an input that arrived at `now` and returns the effects. `now` never goes back.
     pub fn step(&mut self, now: Duration, input: Input) -> Vec<Effect> {
         // The machine may report a suspension that the core also detects: use the longer span.
-        let reported = if let Input::Suspended(span) = &input { *span } else { Duration::ZERO };
+        let reported = if let Input::Suspended(span) = &input {
+            *span
+        } else {
+            Duration::ZERO
+        };
         let suspended = reported.max(run::suspended(&self.state, now));
         if !suspended.is_zero() {
             run::on_suspended(&mut self.state, suspended);
@@ -265,21 +278,28 @@ impl AgentCore {
         let waits_for_catalog = matches!(request, Request::SyncNow);
         // Configuration files are read again at each start.
         let waits_for_disk = !matches!(request, Request::Declare(_));
-        if matches!(request, Request::RegisterService { .. } | Request::Declare(_)) {
+        if matches!(
+            request,
+            Request::RegisterService { .. } | Request::Declare(_)
+        ) {
             catalog_tokens::retry_denied_soon(state);
         }
         let result = match request {
-            Request::RegisterService { definition, replace_existing_checks } => {
-                register::service(state, *definition, replace_existing_checks)
-            }
+            Request::RegisterService {
+                definition,
+                replace_existing_checks,
+            } => register::service(state, *definition, replace_existing_checks),
             Request::Declare(declared) => declare::declare(state, declared),
             Request::DeregisterService(id) => register::remove_service(state, &id),
             Request::RegisterCheck(check) => register::check(state, *check),
             Request::DeregisterCheck(id) => register::remove_check(state, &id),
             Request::UpdateTtl(update) => ttl::on_update(state, update),
-            Request::Maintain { service, enable, reason, token } => {
-                maintenance::maintain(state, service, enable, reason, token)
-            }
+            Request::Maintain {
+                service,
+                enable,
+                reason,
+                token,
+            } => maintenance::maintain(state, service, enable, reason, token),
             Request::ProbeNow(service) => {
                 check::run::hurry(state, &service);
                 Ok(())
@@ -307,7 +327,10 @@ impl AgentCore {
             state.effects.push(Effect::Reply(id, result));
             return;
         }
-        let mut waiting = Waiting { synced: None, saved: 0 };
+        let mut waiting = Waiting {
+            synced: None,
+            saved: 0,
+        };
         if waits_for_catalog || state.sync.touches != touches {
             // The caller expects to read the change: write now, even if the last write failed.
             state.sync.is_held = false;
@@ -346,7 +369,9 @@ impl AgentCore {
     /// Answers the callers whose changes are not in the catalog yet. They do not wait for the next
     /// attempt.
     fn answer_unsynced(&mut self) {
-        self.waiting.values_mut().for_each(|waiting| waiting.synced = None);
+        self.waiting
+            .values_mut()
+            .for_each(|waiting| waiting.synced = None);
     }
 
     fn on_persisted(&mut self, saved: Result<(), String>) {
@@ -365,7 +390,9 @@ impl AgentCore {
         let mut effects = state.effects.take();
         let (open, saved) = (state.sync.first_open(), state.journal.saved);
         self.waiting.retain(|request, waiting| {
-            let is_synced = waiting.synced.is_none_or(|at| open.is_none_or(|open| open > at));
+            let is_synced = waiting
+                .synced
+                .is_none_or(|at| open.is_none_or(|open| open > at));
             let is_done = is_synced && waiting.saved <= saved;
             if is_done {
                 effects.push(Effect::Reply(*request, Ok(())));

@@ -25,10 +25,17 @@ pub(crate) fn maintain(
     token: Caller,
 ) -> Result<(), RequestError> {
     if service.as_ref().is_some_and(ServiceId::is_empty) {
-        return Err(RequestError::Invalid(messages::MISSING_SERVICE_ID.to_owned()));
+        return Err(RequestError::Invalid(
+            messages::MISSING_SERVICE_ID.to_owned(),
+        ));
     }
-    if let Some(unknown) = service.as_ref().filter(|id| !state.services.contains_key(*id)) {
-        return Err(RequestError::NotFound(messages::unknown_service_id(unknown.as_str())));
+    if let Some(unknown) = service
+        .as_ref()
+        .filter(|id| !state.services.contains_key(*id))
+    {
+        return Err(RequestError::NotFound(messages::unknown_service_id(
+            unknown.as_str(),
+        )));
     }
     let definition = maintenance_check(service.as_ref(), reason);
     let check: CheckId = definition.check_id.as_str().into();
@@ -43,9 +50,18 @@ pub(crate) fn maintain(
     size_limits::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
     let plan = plan(&definition);
     let service = service.unwrap_or_default();
-    let persisted =
-        PersistedCheck { definition, service, within_service: false, maintenance: true, token };
-    let ready = ReadyCheck { id: check, persisted, plan };
+    let persisted = PersistedCheck {
+        definition,
+        service,
+        within_service: false,
+        maintenance: true,
+        token,
+    };
+    let ready = ReadyCheck {
+        id: check,
+        persisted,
+        plan,
+    };
     register::put_check(state, ready, Origin::Request);
     Ok(())
 }
@@ -67,7 +83,11 @@ pub fn maintenance_check(service: Option<&ServiceId>, reason: String) -> CheckDe
     CheckDefinition {
         check_id: id,
         name: name.to_owned(),
-        notes: if reason.is_empty() { default_reason.to_owned() } else { reason },
+        notes: if reason.is_empty() {
+            default_reason.to_owned()
+        } else {
+            reason
+        },
         ..CheckDefinition::default()
     }
 }

@@ -63,7 +63,12 @@ pub(crate) fn service(
     definition: ServiceDefinition,
     replace_existing_checks: bool,
 ) -> Result<(), RequestError> {
-    let ready = ready_service(state, definition, Origin::Request, &mut SidecarPorts::default())?;
+    let ready = ready_service(
+        state,
+        definition,
+        Origin::Request,
+        &mut SidecarPorts::default(),
+    )?;
     for service in ready {
         put_ready(state, service, replace_existing_checks, Origin::Request);
     }
@@ -107,7 +112,12 @@ pub(crate) fn put_ready(
         put_check(state, check, origin);
     }
     if replace_existing_checks {
-        for id in state.checks.of_service(&of).iter().filter(|id| !ids.contains(*id)) {
+        for id in state
+            .checks
+            .of_service(&of)
+            .iter()
+            .filter(|id| !ids.contains(*id))
+        {
             drop_check(state, id);
         }
     }
@@ -138,7 +148,10 @@ fn ready_checks(
             Origin::File => error.about(&format!("check {:?}", check.check_id)),
             Origin::Request | Origin::Disk => error,
         };
-        let scope = CheckScope { target: target.as_deref(), within_service: true };
+        let scope = CheckScope {
+            target: target.as_deref(),
+            within_service: true,
+        };
         let plan = match plan_in(state, &check, scope, origin) {
             Err(error @ RequestError::Invalid(_)) => return Err(named(error)),
             plan => plan,
@@ -154,7 +167,11 @@ fn ready_checks(
             within_service: true,
             ..PersistedCheck::default()
         };
-        Ok(ReadyCheck { id: check_id, persisted, plan })
+        Ok(ReadyCheck {
+            id: check_id,
+            persisted,
+            plan,
+        })
     });
     RequestError::collect_invalid_first(ready)
 }
@@ -217,7 +234,11 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
         state.sync.reads_first = true;
     }
     let checks = state.checks.of_service(&id);
-    let target = if checks.is_empty() { None } else { service.target(&state.settings) };
+    let target = if checks.is_empty() {
+        None
+    } else {
+        service.target(&state.settings)
+    };
     state.services.insert(id.clone(), service);
     state.service_changed(&id);
     let Some(address) = target else { return };
@@ -252,7 +273,9 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     let old = state.checks.get(&id);
     let was_declared = old.is_some_and(|old| old.is_declared);
     let is_declared_again = was_declared && origin == Origin::File;
-    let from = old.map(|old| &old.persisted.service).filter(|from| **from != service);
+    let from = old
+        .map(|old| &old.persisted.service)
+        .filter(|from| **from != service);
     if let Some(from) = from.filter(|_| !is_declared_again) {
         note_replaced(&mut state.effects, &id, from, &service);
     }
@@ -279,14 +302,22 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         let of_same = old.filter(|old| old.persisted.service == service);
         let changed = of_same.map(|old| {
             let (old, new) = (&old.persisted.definition, &ready.persisted.definition);
-            changed_fields(old, new).into_iter().map(|field| field.name).collect()
+            changed_fields(old, new)
+                .into_iter()
+                .map(|field| field.name)
+                .collect()
         });
         if let Some(changed) = changed.filter(|changed: &Vec<String>| !changed.is_empty()) {
-            state.effects.push(Effect::Note(Note::CheckRedefined { check: id.clone(), changed }));
+            state.effects.push(Effect::Note(Note::CheckRedefined {
+                check: id.clone(),
+                changed,
+            }));
         }
         replace_check(state, ready, restored.as_ref());
     }
-    let Some(check) = state.checks.get_mut(&id) else { return };
+    let Some(check) = state.checks.get_mut(&id) else {
+        return;
+    };
     check.is_declared = origin == Origin::File;
     if is_same && is_declared_again {
         // A reload does not change the status: the catalog gets the output when it is due.
@@ -305,11 +336,18 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
 
 /// Adds a check and starts it. It begins with the status of an earlier check with its id.
 fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&PersistedState>) {
-    let ReadyCheck { id, persisted, plan } = ready;
+    let ReadyCheck {
+        id,
+        persisted,
+        plan,
+    } = ready;
     for note in plan::adjustments(&id, &persisted.definition, &plan) {
         state.effects.push(Effect::Note(note));
     }
-    let past = state.checks.get(&id).map(|old| (old.row.status.clone(), old.row.output.clone()));
+    let past = state
+        .checks
+        .get(&id)
+        .map(|old| (old.row.status.clone(), old.row.output.clone()));
     if past.is_some() {
         state.remove_check(&id);
     }
@@ -360,11 +398,16 @@ fn note_replaced(effects: &mut Effects, id: &CheckId, from: &ServiceId, by: &Ser
 
 /// A restored TTL check expires when it would have expired without the restart.
 fn resume_ttl(state: &mut State, id: &CheckId, restored: Option<PersistedState>) {
-    let Some(until) = restored.and_then(|saved| saved.until_wall_ms) else { return };
+    let Some(until) = restored.and_then(|saved| saved.until_wall_ms) else {
+        return;
+    };
     let timer = Timer::Ttl(id.clone());
     if let Some(latest) = state.schedule.timers.get(&timer) {
         let at = Duration::from_millis(until.saturating_sub(state.settings.wall_ms_at_zero));
-        state.schedule.timers.set(timer, at.max(state.now).min(latest));
+        state
+            .schedule
+            .timers
+            .set(timer, at.max(state.now).min(latest));
     }
 }
 
@@ -394,7 +437,9 @@ pub(crate) fn ready_check(
     // In a file, an id is enough.
     let is_named = !check.name.is_empty() || (origin == Origin::File && !check.id.is_empty());
     if !is_named {
-        return Err(RequestError::Invalid(messages::MISSING_CHECK_NAME.to_owned()));
+        return Err(RequestError::Invalid(
+            messages::MISSING_CHECK_NAME.to_owned(),
+        ));
     }
     let service: ServiceId = check.service_id.as_str().into();
     let token = check.token.as_str().into();
@@ -404,7 +449,10 @@ pub(crate) fn ready_check(
     }
     refuse_status(&definition, origin)?;
     let target = registered.and_then(|service| service.target(&state.settings));
-    let scope = CheckScope { target: target.as_deref(), within_service: false };
+    let scope = CheckScope {
+        target: target.as_deref(),
+        within_service: false,
+    };
     let plan = match plan_in(state, &definition, scope, origin) {
         // Whether the agent allows scripts is checked last. Source: recording random/agent6.
         Ok(_) | Err(RequestError::Refused(_)) if !service.is_empty() && registered.is_none() => {
@@ -415,8 +463,17 @@ pub(crate) fn ready_check(
     };
     size_limits::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
     let id = definition.check_id.as_str().into();
-    let persisted = PersistedCheck { definition, service, token, ..PersistedCheck::default() };
-    Ok(ReadyCheck { id, persisted, plan })
+    let persisted = PersistedCheck {
+        definition,
+        service,
+        token,
+        ..PersistedCheck::default()
+    };
+    Ok(ReadyCheck {
+        id,
+        persisted,
+        plan,
+    })
 }
 
 /// Deregisters a service, its checks and its sidecar.
@@ -428,7 +485,9 @@ pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), Re
         }
     }
     if state.services.remove(id).is_none() {
-        return Err(RequestError::NotFound(messages::unknown_service_id(id.as_str())));
+        return Err(RequestError::NotFound(messages::unknown_service_id(
+            id.as_str(),
+        )));
     }
     state.journal.put(&Line::ServiceGone(id.clone()));
     state.service_changed(id);
@@ -446,7 +505,9 @@ pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), Re
 /// Deregisters a check.
 pub(crate) fn remove_check(state: &mut State, id: &CheckId) -> Result<(), RequestError> {
     if !state.checks.by_id().contains_key(id) {
-        return Err(RequestError::NotFound(messages::unknown_check_id(id.as_str())));
+        return Err(RequestError::NotFound(messages::unknown_check_id(
+            id.as_str(),
+        )));
     }
     drop_check(state, id);
     Ok(())

@@ -42,7 +42,10 @@ pub(crate) fn restore(
         let is_orphan = !check.service.is_empty() && !state.services.contains_key(&check.service);
         if is_orphan && persisted.inherits_statuses {
             let why = format!("its service \"{}\" is not registered", check.service);
-            state.effects.push(Effect::Note(Note::NotRestored { check: id.clone(), why }));
+            state.effects.push(Effect::Note(Note::NotRestored {
+                check: id.clone(),
+                why,
+            }));
         }
         restore_check(state, id, check);
     }
@@ -73,17 +76,31 @@ fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
         return;
     }
     let target = service.and_then(|service| service.target(&state.settings));
-    let scope = CheckScope { target: target.as_deref(), within_service: persisted.within_service };
+    let scope = CheckScope {
+        target: target.as_deref(),
+        within_service: persisted.within_service,
+    };
     let plan = match persisted.maintenance {
         true => Ok(maintenance::plan(&persisted.definition)),
         false => register::plan_in(state, &persisted.definition, scope, Origin::Disk),
     };
     match plan {
         Ok(plan) => {
-            register::put_check(state, ReadyCheck { id, persisted, plan }, Origin::Disk);
+            register::put_check(
+                state,
+                ReadyCheck {
+                    id,
+                    persisted,
+                    plan,
+                },
+                Origin::Disk,
+            );
         }
         Err(error) => {
-            let note = Note::NotRestored { check: id, why: error.to_string() };
+            let note = Note::NotRestored {
+                check: id,
+                why: error.to_string(),
+            };
             state.effects.push(Effect::Note(note));
         }
     }

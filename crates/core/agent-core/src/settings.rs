@@ -97,7 +97,10 @@ impl Settings {
             check_update_interval: CHECK_UPDATE_INTERVAL,
             discard_check_output: false,
             sync_interval: SYNC_INTERVAL,
-            proxy_ports: ProxyPorts { sidecar: SIDECAR_PORTS, expose: EXPOSE_PORTS },
+            proxy_ports: ProxyPorts {
+                sidecar: SIDECAR_PORTS,
+                expose: EXPOSE_PORTS,
+            },
             declared: Declarations::default(),
             persist: false,
             wall_ms_at_zero: 0,

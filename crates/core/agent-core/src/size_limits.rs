@@ -29,7 +29,11 @@ pub(crate) fn refuse_service(row: &ServiceRow, checks: usize) -> Result<(), Requ
 
 /// Refuses a check whose id, name and notes are too long.
 pub(crate) fn refuse_check(id: &str, name: &str, notes: &str) -> Result<(), RequestError> {
-    refuse("check", id.len() + name.len() + notes.len(), CHECK_BYTES_MAX)
+    refuse(
+        "check",
+        id.len() + name.len() + notes.len(),
+        CHECK_BYTES_MAX,
+    )
 }
 
 fn refuse(noun: &str, bytes: usize, bytes_max: usize) -> Result<(), RequestError> {

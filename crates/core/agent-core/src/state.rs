@@ -59,7 +59,9 @@ impl State {
     /// Publishes a service, and queues it for the catalog.
     pub fn service_changed(&mut self, id: &ServiceId) {
         let row = self.services.get(id).map(|service| service.row.clone());
-        self.checks.exposes.service_changed(id, self.services.get(id), &self.settings);
+        self.checks
+            .exposes
+            .service_changed(id, self.services.get(id), &self.settings);
         self.effects.publish(Change::Service(id.clone(), row));
         self.sync.touch(Item::Service(id.clone()));
         self.checks.aliases.due.insert(id.clone());
@@ -98,7 +100,10 @@ impl State {
     fn publish_check(&mut self, id: &CheckId) {
         let check = self.checks.get(id);
         let service = check.map(|check| check.persisted.service.clone());
-        self.effects.publish(Change::Check(id.clone(), check.map(|check| check.row.clone())));
+        self.effects.publish(Change::Check(
+            id.clone(),
+            check.map(|check| check.row.clone()),
+        ));
         // For a check that is gone, `remove_check` has done this.
         self.checks.aliases.due.extend(service);
     }

@@ -18,7 +18,11 @@ pub enum FlagError {
     #[error("bad flag syntax: {0}")]
     Syntax(String),
     #[error("invalid value {value:?} for flag -{flag}: {why}")]
-    Value { flag: String, value: String, why: String },
+    Value {
+        flag: String,
+        value: String,
+        why: String,
+    },
     #[error("invalid boolean value {value:?} for -{flag}: parse error")]
     Bool { flag: String, value: String },
     /// `-h` or `-help`: the caller prints the usage.
@@ -38,7 +42,9 @@ pub fn scan(
 ) -> Result<&[String], FlagError> {
     let mut rest = words.iter();
     while let Some(word) = rest.as_slice().first() {
-        let Some(flag) = word.strip_prefix('-').filter(|flag| !flag.is_empty()) else { break };
+        let Some(flag) = word.strip_prefix('-').filter(|flag| !flag.is_empty()) else {
+            break;
+        };
         rest.next();
         if flag == "-" {
             break;
@@ -56,7 +62,9 @@ pub fn scan(
             (_, None) => return Err(FlagError::Unknown(flag.to_owned())),
             (Some(value), _) => value,
             (None, Some(true)) => "true",
-            (None, _) => rest.next().ok_or_else(|| FlagError::NoValue(flag.to_owned()))?,
+            (None, _) => rest
+                .next()
+                .ok_or_else(|| FlagError::NoValue(flag.to_owned()))?,
         };
         take(flag, value)?;
     }

@@ -96,7 +96,11 @@ pub struct HealthCheckDefinition {
     pub alias_service: String,
     #[serde(skip_serializing_if = "is_default")]
     pub session_name: String,
-    #[serde(rename = "TTL", skip_serializing_if = "is_default", serialize_with = "as_nanos")]
+    #[serde(
+        rename = "TTL",
+        skip_serializing_if = "is_default",
+        serialize_with = "as_nanos"
+    )]
     pub ttl: GoDuration,
 }
 

@@ -55,7 +55,10 @@ pub fn to_json<T: Serialize + ?Sized>(value: &T, layout: Layout) -> Vec<u8> {
 /// If the value cannot be serialised. Then a part of it may have been appended.
 #[doc(hidden)]
 pub fn append_json<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> serde_json::Result<()> {
-    value.serialize(&mut serde_json::Serializer::with_formatter(out, GoFormatter))
+    value.serialize(&mut serde_json::Serializer::with_formatter(
+        out,
+        GoFormatter,
+    ))
 }
 
 /// Lays out compact JSON. A second formatter would compile the encoder of each type twice.
@@ -128,7 +131,9 @@ impl Formatter for GoFormatter {
         // Whole groups of three bytes, so that no chunk but the last is padded.
         let mut encoded = [0; 1024];
         for chunk in value.chunks(encoded.len() / 4 * 3) {
-            let length = STANDARD.encode_slice(chunk, &mut encoded).map_err(io::Error::other)?;
+            let length = STANDARD
+                .encode_slice(chunk, &mut encoded)
+                .map_err(io::Error::other)?;
             writer.write_all(encoded.get(..length).unwrap_or_default())?;
         }
         writer.write_all(b"\"")
@@ -142,7 +147,10 @@ impl Formatter for GoFormatter {
     ) -> io::Result<()> {
         // Most fragments have nothing to escape, which a loop without exits finds out fastest.
         let may_escape = |byte| matches!(byte, b'<' | b'>' | b'&' | 0xe2);
-        if !fragment.bytes().fold(false, |any, byte| any | may_escape(byte)) {
+        if !fragment
+            .bytes()
+            .fold(false, |any, byte| any | may_escape(byte))
+        {
             return writer.write_all(fragment.as_bytes());
         }
         let mut rest = fragment;
@@ -181,7 +189,9 @@ pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 /// Converts a value to another type by the names of its fields; fields unknown to `T` are dropped.
 pub fn recode<T: Default + DeserializeOwned>(value: &impl Serialize) -> T {
     // Through bytes, since `Value` needs a second encoder and decoder for every nested type.
-    serde_json::to_vec(value).and_then(|json| serde_json::from_slice(&json)).unwrap_or_default()
+    serde_json::to_vec(value)
+        .and_then(|json| serde_json::from_slice(&json))
+        .unwrap_or_default()
 }
 
 /// Bytes that JSON holds as base64; no bytes are `null`.
@@ -232,13 +242,19 @@ pub fn encode_base64(bytes: &[u8]) -> String {
 /// # Errors
 /// With Go's text when a byte is not of the alphabet or the length is wrong.
 pub fn decode_base64(text: &str) -> Result<Bytes, String> {
-    let stripped: String = text.chars().filter(|symbol| !matches!(symbol, '\r' | '\n')).collect();
-    STANDARD.decode(&stripped).map(Bytes::from).map_err(|error| {
-        let at = match error {
-            base64::DecodeError::InvalidByte(at, _)
-            | base64::DecodeError::InvalidLastSymbol(at, _) => at,
-            _ => stripped.len() / 4 * 4,
-        };
-        format!("illegal base64 data at input byte {at}")
-    })
+    let stripped: String = text
+        .chars()
+        .filter(|symbol| !matches!(symbol, '\r' | '\n'))
+        .collect();
+    STANDARD
+        .decode(&stripped)
+        .map(Bytes::from)
+        .map_err(|error| {
+            let at = match error {
+                base64::DecodeError::InvalidByte(at, _)
+                | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+                _ => stripped.len() / 4 * 4,
+            };
+            format!("illegal base64 data at input byte {at}")
+        })
 }

@@ -73,7 +73,11 @@ pub fn one_error(error: &str) -> String {
 ///
 /// Source: transcripts/agent/registration.txt, random/catalog8.txt.
 pub fn errors(mistakes: &[String]) -> String {
-    let noun = if mistakes.len() == 1 { "error" } else { "errors" };
+    let noun = if mistakes.len() == 1 {
+        "error"
+    } else {
+        "errors"
+    };
     let mut text = format!("{} {noun} occurred:\n", mistakes.len());
     for mistake in mistakes {
         text.push_str(&format!("\t* {mistake}\n"));
@@ -387,7 +391,11 @@ pub fn method_not_allowed(method: &str) -> String {
 /// Source: transcripts/kv/errors.txt, the words of Go's integer parser.
 pub fn not_a_u64(text: &str) -> String {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let why = if is_number { "value out of range" } else { "invalid syntax" };
+    let why = if is_number {
+        "value out of range"
+    } else {
+        "invalid syntax"
+    };
     format!("strconv.ParseUint: parsing \"{text}\": {why}")
 }
 

@@ -67,7 +67,10 @@ pub struct SessionCreate {
 impl SessionCreate {
     /// A session that ends if nobody renews it in time.
     pub fn with_ttl(ttl: Duration) -> Self {
-        SessionCreate { ttl: GoDuration::from(ttl).to_string(), ..SessionCreate::default() }
+        SessionCreate {
+            ttl: GoDuration::from(ttl).to_string(),
+            ..SessionCreate::default()
+        }
     }
 }
 

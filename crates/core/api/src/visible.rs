@@ -8,7 +8,9 @@ use std::ops::RangeInclusive;
 /// Escapes a string that must stay on one line: a name, a cell of a table, a log line.
 pub fn line(text: &str) -> Cow<'_, str> {
     // Some programs also end a line at the line and paragraph separators of Unicode.
-    escaped(text, |symbol| needs_escape(symbol) || matches!(symbol, '\u{2028}' | '\u{2029}'))
+    escaped(text, |symbol| {
+        needs_escape(symbol) || matches!(symbol, '\u{2028}' | '\u{2029}')
+    })
 }
 
 /// Escapes a text of several lines; line ends and tabs stay.
@@ -17,8 +19,10 @@ pub fn text(text: &str) -> Cow<'_, str> {
         return escaped(text, needs_escape_in_text);
     }
     // A carriage return alone would overwrite the line; before a line feed it is harmless.
-    let lines: Vec<_> =
-        text.split("\r\n").map(|part| escaped(part, needs_escape_in_text)).collect();
+    let lines: Vec<_> = text
+        .split("\r\n")
+        .map(|part| escaped(part, needs_escape_in_text))
+        .collect();
     Cow::Owned(lines.join("\r\n"))
 }
 
@@ -71,5 +75,8 @@ fn needs_escape(symbol: char) -> bool {
 }
 
 /// Source: Unicode Standard Annex #9, "Directional Formatting Characters".
-const DIRECTIONS: [RangeInclusive<char>; 3] =
-    ['\u{200e}'..='\u{200f}', '\u{202a}'..='\u{202e}', '\u{2066}'..='\u{2069}'];
+const DIRECTIONS: [RangeInclusive<char>; 3] = [
+    '\u{200e}'..='\u{200f}',
+    '\u{202a}'..='\u{202e}',
+    '\u{2066}'..='\u{2069}',
+];

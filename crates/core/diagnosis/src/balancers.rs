@@ -59,7 +59,12 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let mut by_name = SortedMap::<String, Vec<(String, CertificateTrouble)>>::new();
     let mut by_service = SortedMap::<String, Finding>::new();
     let mut failing = SortedMap::<String, Finding>::new();
-    for row in facts.view.kv().under(&REPORT_PREFIX.into()).take(REPORTS_MAX) {
+    for row in facts
+        .view
+        .kv()
+        .under(&REPORT_PREFIX.into())
+        .take(REPORTS_MAX)
+    {
         let session = row.session().and_then(|id| facts.view.sessions().get(id));
         let Some(session) = session.filter(|_| row.value().len() <= REPORT_BYTES_MAX) else {
             continue;
@@ -78,15 +83,28 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
         let troubles: Vec<CertificateTrouble> =
             serde_json::from_slice(row.value()).unwrap_or_default();
         for trouble in troubles.into_iter().take(TROUBLES_MAX) {
-            by_name.entry(trouble.name.clone()).or_default().push((node.to_owned(), trouble));
+            by_name
+                .entry(trouble.name.clone())
+                .or_default()
+                .push((node.to_owned(), trouble));
         }
     }
-    let of_certificates = by_name.values().filter_map(|reports| finding(reports, facts.now_ms));
-    of_certificates.chain(failing.into_values()).chain(by_service.into_values()).collect()
+    let of_certificates = by_name
+        .values()
+        .filter_map(|reports| finding(reports, facts.now_ms));
+    of_certificates
+        .chain(failing.into_values())
+        .chain(by_service.into_values())
+        .collect()
 }
 
 fn failure(report: &RoutingReport, node: &str) -> Option<Finding> {
-    let RoutingReport { balancer, failures, delays, .. } = report;
+    let RoutingReport {
+        balancer,
+        failures,
+        delays,
+        ..
+    } = report;
     let causes = Vec::from_iter(failures.iter().chain(delays).map(String::as_str));
     if causes.is_empty() {
         return None;

@@ -25,7 +25,10 @@ struct Callee<'a> {
 
 impl<'a> Callee<'a> {
     fn of(pair: &'a FailingCalls) -> Callee<'a> {
-        Callee { datacenter: &pair.datacenter, service: folded(&pair.destination) }
+        Callee {
+            datacenter: &pair.datacenter,
+            service: folded(&pair.destination),
+        }
     }
 
     /// What must be broken to explain that calls to it fail.
@@ -45,9 +48,15 @@ pub(crate) fn add(
 ) {
     let all = facts.leader.calls.iter().flat_map(|calls| &calls.failing);
     let is_shown = |pair: &&FailingCalls| {
-        viewer.reads_calls(CallEnds { source: &pair.source, destination: &pair.destination })
+        viewer.reads_calls(CallEnds {
+            source: &pair.source,
+            destination: &pair.destination,
+        })
     };
-    let pairs = Vec::from_iter(all.filter(is_shown).filter_map(|pair| corrected(pair, facts)));
+    let pairs = Vec::from_iter(
+        all.filter(is_shown)
+            .filter_map(|pair| corrected(pair, facts)),
+    );
     if pairs.is_empty() {
         return;
     }
@@ -60,18 +69,29 @@ pub(crate) fn add(
     let by_source = SortedMap::from_iter(named.map(|pair| (folded(&pair.source), pair)));
     let mut by_origin = SortedMap::<Callee<'_>, Vec<&FailingCalls>>::new();
     for pair in &pairs {
-        by_origin.entry(origin(pair, &by_source, &explained)).or_default().push(pair);
+        by_origin
+            .entry(origin(pair, &by_source, &explained))
+            .or_default()
+            .push(pair);
     }
     for (origin, mut pairs) in by_origin {
         let dependency = origin.dependency();
-        if let Some(cause) = explained.get(&dependency).and_then(|at| findings.get_mut(*at)) {
+        if let Some(cause) = explained
+            .get(&dependency)
+            .and_then(|at| findings.get_mut(*at))
+        {
             cause.effects.calls = worst(&origin, &pairs).map(describe).unwrap_or_default();
             add_callers(cause, &pairs);
             continue;
         }
         // A problem also ends when its instances are removed, which repairs nothing.
         let is_gone = origin.datacenter.is_empty()
-            && facts.view.catalog().instances(&origin.service).next().is_none();
+            && facts
+                .view
+                .catalog()
+                .instances(&origin.service)
+                .next()
+                .is_none();
         pairs.retain(|pair| is_gone || !history.is_aftermath(&dependency, pair.since_ms));
         findings.extend(of_service(&origin, &pairs));
     }
@@ -108,7 +128,10 @@ fn corrected(pair: &FailingCalls, facts: &Facts) -> Option<FailingCalls> {
         Some(decision) if pair.is_tcp => cause_over_tcp(pair.cause, decision.verdict)?,
         _ => pair.cause,
     };
-    Some(FailingCalls { cause, ..pair.clone() })
+    Some(FailingCalls {
+        cause,
+        ..pair.clone()
+    })
 }
 
 /// Only an application that gets calls can fail them because its own calls fail.
@@ -135,7 +158,10 @@ fn of_service(callee: &Callee<'_>, pairs: &[&FailingCalls]) -> Option<Finding> {
 }
 
 fn worst<'a>(callee: &Callee<'_>, pairs: &[&'a FailingCalls]) -> Option<&'a FailingCalls> {
-    pairs.iter().copied().max_by_key(|pair| (Callee::of(pair) == *callee, pair.errors))
+    pairs
+        .iter()
+        .copied()
+        .max_by_key(|pair| (Callee::of(pair) == *callee, pair.errors))
 }
 
 fn describe(pair: &FailingCalls) -> String {
@@ -145,12 +171,18 @@ fn describe(pair: &FailingCalls) -> String {
         "" => format!("{errors} of {}", pair.requests),
         _ => errors.to_string(),
     };
-    format!("{}: {share} calls from {source} failed in the last minute", pair.cause.text())
+    format!(
+        "{}: {share} calls from {source} failed in the last minute",
+        pair.cause.text()
+    )
 }
 
 /// Users notice failing calls, so these make any problem critical.
 fn add_callers(finding: &mut Finding, pairs: &[&FailingCalls]) {
-    finding.effects.callers.extend(pairs.iter().map(|pair| pair.source.clone()));
+    finding
+        .effects
+        .callers
+        .extend(pairs.iter().map(|pair| pair.source.clone()));
     finding.severity = Severity::Critical;
 }
 

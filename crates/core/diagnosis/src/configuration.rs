@@ -22,15 +22,23 @@ const FAILED_ROLLOUT_MS_MAX: u64 = 3_600_000;
 pub fn failed_rollouts(view: &View, now_ms: u64) -> BTreeSet<Index> {
     let all = rollouts(view, &Rights::All);
     let is_open = |rollout: &&Arc<Rollout>| {
-        let Some(end) = rollout.end.as_ref().filter(|_| has_failed(rollout)) else { return false };
+        let Some(end) = rollout.end.as_ref().filter(|_| has_failed(rollout)) else {
+            return false;
+        };
         let is_repeated = |later: &Arc<Rollout>| {
             later.id > rollout.id && overlap(later.prefix.as_bytes(), rollout.prefix.as_bytes())
         };
         now_ms < latest_end_ms(rollout).saturating_add(FAILED_ROLLOUT_MS_MAX)
             && !all.iter().any(is_repeated)
-            && view.kv().under(&rollout.prefix).all(|row| row.modify_index <= end.index)
+            && view
+                .kv()
+                .under(&rollout.prefix)
+                .all(|row| row.modify_index <= end.index)
     };
-    all.iter().filter(is_open).map(|rollout| rollout.id).collect_set()
+    all.iter()
+        .filter(is_open)
+        .map(|rollout| rollout.id)
+        .collect_set()
 }
 
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
@@ -80,13 +88,21 @@ fn refusals(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
 /// The errors of nodes and keys that these permissions do not show are hidden.
 fn rollouts(view: &View, rights: &Rights) -> Vec<Arc<Rollout>> {
     let typed = query::rollouts(Key::default());
-    (typed.rows)(&view.body(&typed.query, rights)).cloned().unwrap_or_default()
+    (typed.rows)(&view.body(&typed.query, rights))
+        .cloned()
+        .unwrap_or_default()
 }
 
 /// The state does not say when a rollout ended.
 fn latest_end_ms(rollout: &Rollout) -> u64 {
-    let step_ms = rollout.plan.timeout_ms.saturating_mul(2).saturating_add(rollout.plan.hold_ms);
-    rollout.wall_ms.saturating_add(step_ms.saturating_mul(rollout.begun.len() as u64))
+    let step_ms = rollout
+        .plan
+        .timeout_ms
+        .saturating_mul(2)
+        .saturating_add(rollout.plan.hold_ms);
+    rollout
+        .wall_ms
+        .saturating_add(step_ms.saturating_mul(rollout.begun.len() as u64))
 }
 
 /// The leader keeps the last report of a lost node for a while.

@@ -28,10 +28,21 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     };
     let of_clients = [
         of_clients(ProblemKind::ConsulAgentStreams, &consul.streaming, STREAMS),
-        of_clients(ProblemKind::ConsulAgentCertificate, &consul.uncertified, UNCERTIFIED),
+        of_clients(
+            ProblemKind::ConsulAgentCertificate,
+            &consul.uncertified,
+            UNCERTIFIED,
+        ),
     ];
-    let of_clients = of_clients.into_iter().flatten().filter(|_| viewer.is_operator());
-    of_servers.into_iter().chain(other).chain(of_clients).collect()
+    let of_clients = of_clients
+        .into_iter()
+        .flatten()
+        .filter(|_| viewer.is_operator());
+    of_servers
+        .into_iter()
+        .chain(other)
+        .chain(of_clients)
+        .collect()
 }
 
 /// It is only a warning while Consul's servers do the work.
@@ -39,14 +50,23 @@ fn standby(facts: &Facts, mode: Mode, viewer: Viewer<'_>) -> Finding {
     let consul = &facts.consul;
     let mut finding = match consul.living_servers.is_empty() {
         true => without_consul(consul, mode),
-        false => naming_servers(Finding::warning(ProblemKind::Standby, ""), consul, viewer, ""),
+        false => naming_servers(
+            Finding::warning(ProblemKind::Standby, ""),
+            consul,
+            viewer,
+            "",
+        ),
     };
     if mode != Mode::Withdrawn {
         return finding;
     }
     if consul.could_elect && !consul.awaits_data {
         finding.next_step = Some(wording::STOP_AFTER_WAY_BACK);
-        finding.nodes = if viewer.is_operator() { own_servers(facts) } else { BTreeSet::new() };
+        finding.nodes = if viewer.is_operator() {
+            own_servers(facts)
+        } else {
+            BTreeSet::new()
+        };
     }
     let cause = format!("the mode is withdrawn: {}", finding.cause);
     finding.because(&cause)
@@ -66,7 +86,9 @@ fn without_consul(consul: &ConsulFacts, mode: Mode) -> Finding {
         "this cluster has data: if no move is under way, and Consul has not served since that data \
          was current, run `tribune operator mode -set=serving`"
     };
-    finding.because(&format!("the gossip pool has no living Consul server, and {situation}"))
+    finding.because(&format!(
+        "the gossip pool has no living Consul server, and {situation}"
+    ))
 }
 
 /// It is only a warning while Consul's servers have the agents.
@@ -78,7 +100,10 @@ fn other_cluster(facts: &Facts) -> Option<Finding> {
     let mut finding = Finding::critical(ProblemKind::ConsulAgentsUnserved, "");
     finding.next_step = Some(wording::REMOVE_STRAY);
     finding.nodes = own_servers(facts);
-    let (names, own) = (first_names(&consul.preferred_servers), first_names(&finding.nodes));
+    let (names, own) = (
+        first_names(&consul.preferred_servers),
+        first_names(&finding.nodes),
+    );
     let cause = if consul.living_servers.is_empty() {
         format!(
             "they use another cluster in this gossip pool ({names}), \
@@ -96,8 +121,13 @@ fn other_cluster(facts: &Facts) -> Option<Finding> {
 
 /// A server that has moved to the other cluster may still be a member of this one.
 fn own_servers(facts: &Facts) -> BTreeSet<String> {
-    let names = facts.view.current_servers().map(|server| server.name.to_string());
-    names.filter(|name| !facts.consul.preferred_servers.contains(name)).collect()
+    let names = facts
+        .view
+        .current_servers()
+        .map(|server| server.name.to_string());
+    names
+        .filter(|name| !facts.consul.preferred_servers.contains(name))
+        .collect()
 }
 
 fn rivals(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {
@@ -105,7 +135,12 @@ fn rivals(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {
         true => "; they could elect a leader, so this cluster accepts no writes",
         false => "; the requests of the agents that choose it fail",
     };
-    naming_servers(Finding::critical(ProblemKind::ConsulServers, ""), consul, viewer, effect)
+    naming_servers(
+        Finding::critical(ProblemKind::ConsulServers, ""),
+        consul,
+        viewer,
+        effect,
+    )
 }
 
 /// Everybody learns why writes fail, but only an operator gets the names.
@@ -120,7 +155,9 @@ fn naming_servers(
         finding.nodes.clone_from(&consul.living_servers);
         names = format!(": {}", first_names(&finding.nodes));
     }
-    finding.because(&format!("the gossip pool has living servers of Consul{names}{effect}"))
+    finding.because(&format!(
+        "the gossip pool has living servers of Consul{names}{effect}"
+    ))
 }
 
 fn unserved(consul: &ConsulFacts, mode: Option<Mode>) -> Option<Finding> {

@@ -26,12 +26,21 @@ pub(crate) fn add(
     }
     let filter = viewer.filter();
     let is_outsider = |name: &str| {
-        facts.leader.servers.as_ref().is_ok_and(|all| all.iter().all(|server| server.name != name))
+        facts
+            .leader
+            .servers
+            .as_ref()
+            .is_ok_and(|all| all.iter().all(|server| server.name != name))
     };
     // A tag may be left from the time without a leader.
     let is_cut_off = |agent: &RunningAgent| agent.is_cut_off && !is_forming;
-    let shown = facts.agents.iter().filter(|agent| filter.shows(Resource::Node, &agent.name));
-    let clients = shown.filter(|agent| is_cut_off(agent)).map(|agent| agent.name.clone());
+    let shown = facts
+        .agents
+        .iter()
+        .filter(|agent| filter.shows(Resource::Node, &agent.name));
+    let clients = shown
+        .filter(|agent| is_cut_off(agent))
+        .map(|agent| agent.name.clone());
     let together = widespread(clients.collect());
     for agent in &facts.agents {
         let cause = if is_cut_off(agent) && together.is_none() {
@@ -49,7 +58,10 @@ pub(crate) fn add(
             continue;
         }
         // The leader counts a new server as lost if it cannot connect to it.
-        let position = agent.is_server.then(|| findings.iter().position(is_its_loss)).flatten();
+        let position = agent
+            .is_server
+            .then(|| findings.iter().position(is_its_loss))
+            .flatten();
         let lost = position.map(|at| findings.remove(at));
         let is_shown = is_cut_off(agent) && filter.shows(Resource::Node, &agent.name);
         if lost.is_some() || is_shown {
@@ -65,7 +77,9 @@ pub(crate) fn add(
 }
 
 fn widespread(nodes: BTreeSet<String>) -> Option<Finding> {
-    let first = nodes.first().filter(|_| nodes.len() >= WIDESPREAD_NODES_MIN)?;
+    let first = nodes
+        .first()
+        .filter(|_| nodes.len() >= WIDESPREAD_NODES_MIN)?;
     let mut finding = Finding::critical(ProblemKind::NodeCutOff, "")
         .because("their agents answer gossip, but reach no server at its server port");
     finding.subject.node.clone_from(first);

@@ -44,7 +44,11 @@ pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<
             add_copy(&mut of_copies, ProblemKind::CopyDiffers, copy, differences);
         }
     }
-    broken.into_values().chain(dispute).chain(of_copies.into_values()).collect()
+    broken
+        .into_values()
+        .chain(dispute)
+        .chain(of_copies.into_values())
+        .collect()
 }
 
 /// By their names.
@@ -63,9 +67,10 @@ fn broken_datacenters(federation: &FederationFacts) -> SortedMap<&str, Finding> 
         let (kind, cause) = match probe.outcome {
             ProbeOutcome::Answered => continue,
             ProbeOutcome::Silent => (ProblemKind::DatacenterUnreachable, NO_ANSWER),
-            ProbeOutcome::NoLeader => {
-                (ProblemKind::DatacenterNoLeader, "its server answers, but knows no leader")
-            }
+            ProbeOutcome::NoLeader => (
+                ProblemKind::DatacenterNoLeader,
+                "its server answers, but knows no leader",
+            ),
         };
         let mut finding = of_datacenter(kind, &other.name, cause);
         finding.since_ms = Some(probe.asked_at_ms);
@@ -73,15 +78,24 @@ fn broken_datacenters(federation: &FederationFacts) -> SortedMap<&str, Finding> 
     }
     // No request is sent to such a name, so it is silent too.
     for (name, clusters) in &federation.shared_names {
-        broken.insert(name, of_datacenter(ProblemKind::DatacenterNameShared, name, clusters));
+        broken.insert(
+            name,
+            of_datacenter(ProblemKind::DatacenterNameShared, name, clusters),
+        );
     }
     broken
 }
 
 /// Why a copy does not follow a source that answers.
 fn failure<'a>(copy: &'a CopyState, facts: &Facts, history: &History) -> Option<&'a str> {
-    let Some(since_ms) = copy.behind_since_ms else { return copy.failure.as_deref() };
-    let source = facts.federation.others.iter().find(|other| other.name == copy.source);
+    let Some(since_ms) = copy.behind_since_ms else {
+        return copy.failure.as_deref();
+    };
+    let source = facts
+        .federation
+        .others
+        .iter()
+        .find(|other| other.name == copy.source);
     // Until the source has answered a later question, it may be down itself.
     let may_be_down =
         source.is_some_and(|source| source.probe.is_none_or(|last| last.asked_at_ms < since_ms));
@@ -91,7 +105,9 @@ fn failure<'a>(copy: &'a CopyState, facts: &Facts, history: &History) -> Option<
         return None;
     }
     let is_late = facts.now_ms >= since_ms + BEHIND_MS_MIN;
-    copy.failure.as_deref().or(is_late.then_some("it has not caught up yet"))
+    copy.failure
+        .as_deref()
+        .or(is_late.then_some("it has not caught up yet"))
 }
 
 /// The copies from one source share a problem.
@@ -101,11 +117,13 @@ fn add_copy<'a>(
     copy: &CopyState,
     cause: &str,
 ) -> &'a mut Finding {
-    let finding = findings.entry((kind, copy.source.clone())).or_insert_with(|| {
-        let mut first = Finding::warning(kind, &copy.source).because(cause);
-        first.subject.datacenter.clone_from(&copy.source);
-        first
-    });
+    let finding = findings
+        .entry((kind, copy.source.clone()))
+        .or_insert_with(|| {
+            let mut first = Finding::warning(kind, &copy.source).because(cause);
+            first.subject.datacenter.clone_from(&copy.source);
+            first
+        });
     finding.effects.copies.insert(copy.subject.clone());
     finding
 }

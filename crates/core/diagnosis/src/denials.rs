@@ -17,14 +17,25 @@ const DENIED_PERCENT_MIN: u64 = 90;
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let mut by_destination = SortedMap::<ServiceName, Vec<(&DeniedCalls, Decision)>>::new();
     for pair in facts.leader.calls.iter().flat_map(|calls| &calls.denied) {
-        let ends = CallEnds { source: &pair.source, destination: &pair.destination };
-        let Some(&decision) = facts.decisions.get(&pair.pair()) else { continue };
+        let ends = CallEnds {
+            source: &pair.source,
+            destination: &pair.destination,
+        };
+        let Some(&decision) = facts.decisions.get(&pair.pair()) else {
+            continue;
+        };
         if is_shut_out(pair, decision.verdict) && viewer.reads_calls(ends) {
             let destination = ServiceName::from(ends.destination).folded();
-            by_destination.entry(destination).or_default().push((pair, decision));
+            by_destination
+                .entry(destination)
+                .or_default()
+                .push((pair, decision));
         }
     }
-    by_destination.iter().filter_map(|(service, pairs)| of_service(service, pairs)).collect()
+    by_destination
+        .iter()
+        .filter_map(|(service, pairs)| of_service(service, pairs))
+        .collect()
 }
 
 /// The counts may be from before the intentions changed, so they alone do not decide.
@@ -52,6 +63,9 @@ fn of_service(service: &ServiceName, pairs: &[(&DeniedCalls, Decision)]) -> Opti
     let mut finding = Finding::warning(ProblemKind::CallsDenied, service.as_str()).because(&cause);
     finding.subject.service.clone_from(&worst.destination);
     finding.subject.caller.clone_from(&worst.source);
-    finding.effects.callers.extend(pairs.iter().map(|(pair, _)| pair.source.clone()));
+    finding
+        .effects
+        .callers
+        .extend(pairs.iter().map(|(pair, _)| pair.source.clone()));
     Some(finding)
 }

@@ -78,8 +78,11 @@ impl LeaderFacts {
 
     /// True if this server knows a leader, which has answered none of its questions.
     pub(crate) fn is_silent(&self) -> bool {
-        [self.servers.as_ref().err(), self.refusals.as_ref().err(), self.calls.as_ref().err()]
-            == [Some(&UncheckedReason::LeaderSilent); 3]
+        [
+            self.servers.as_ref().err(),
+            self.refusals.as_ref().err(),
+            self.calls.as_ref().err(),
+        ] == [Some(&UncheckedReason::LeaderSilent); 3]
     }
 }
 

@@ -48,15 +48,25 @@ pub(crate) struct Effects {
 
 impl Finding {
     pub fn warning(kind: ProblemKind, key: &str) -> Finding {
-        Finding { kind, key: key.to_owned(), ..Finding::default() }
+        Finding {
+            kind,
+            key: key.to_owned(),
+            ..Finding::default()
+        }
     }
 
     pub fn critical(kind: ProblemKind, key: &str) -> Finding {
-        Finding { severity: Severity::Critical, ..Finding::warning(kind, key) }
+        Finding {
+            severity: Severity::Critical,
+            ..Finding::warning(kind, key)
+        }
     }
 
     pub fn because(self, cause: &str) -> Finding {
-        Finding { cause: cut(cause, CAUSE_BYTES_MAX), ..self }
+        Finding {
+            cause: cut(cause, CAUSE_BYTES_MAX),
+            ..self
+        }
     }
 
     /// Keeps the earliest time at which it is known to have existed.
@@ -85,7 +95,10 @@ impl Finding {
             severity: self.severity,
             cause: self.cause,
             output: cut(&self.output, CAUSE_BYTES_MAX),
-            since: self.since_ms.map(|ms| GoTime::from_unix_ms(ms - ms % 1000)).unwrap_or_default(),
+            since: self
+                .since_ms
+                .map(|ms| GoTime::from_unix_ms(ms - ms % 1000))
+                .unwrap_or_default(),
             subject: Subject {
                 service: cut_name(&self.subject.service),
                 node: cut_name(&self.subject.node),
@@ -109,7 +122,9 @@ impl Finding {
             ..Problem::default()
         };
         problem.summary = wording::summary(&problem);
-        let next_step = self.next_step.unwrap_or_else(|| wording::next_step(problem.kind));
+        let next_step = self
+            .next_step
+            .unwrap_or_else(|| wording::next_step(problem.kind));
         next_step.clone_into(&mut problem.next_step);
         problem.command = wording::command(&problem, remote).unwrap_or_default();
         problem
@@ -117,8 +132,15 @@ impl Finding {
 }
 
 pub(crate) fn first_names(all: &BTreeSet<String>) -> Names {
-    let names = all.iter().take(NAMES_MAX).map(|name| cut_name(name)).collect();
-    Names { names, count: all.len() }
+    let names = all
+        .iter()
+        .take(NAMES_MAX)
+        .map(|name| cut_name(name))
+        .collect();
+    Names {
+        names,
+        count: all.len(),
+    }
 }
 
 /// Marks a truncated string.

@@ -74,7 +74,10 @@ impl KnownServers {
             let is_recent = now_ms.abs_diff(self.last_at_ms) < HOLD_MS_MIN;
             self.handed_over_at_ms = is_recent.then_some(now_ms);
         }
-        if self.handed_over_at_ms.is_some_and(|ms| now_ms.abs_diff(ms) < FIRST_ANSWER_MS_MAX) {
+        if self
+            .handed_over_at_ms
+            .is_some_and(|ms| now_ms.abs_diff(ms) < FIRST_ANSWER_MS_MAX)
+        {
             for server in reported.iter_mut() {
                 if let Some(earlier) = self.last.iter().find(|it| it.name == server.name) {
                     server.is_alive |= earlier.is_alive;
@@ -103,27 +106,42 @@ struct Sighting<T> {
 
 impl<T: Trouble> Default for Troubles<T> {
     fn default() -> Self {
-        Troubles { current: Vec::new(), inherited: SortedMap::new() }
+        Troubles {
+            current: Vec::new(),
+            inherited: SortedMap::new(),
+        }
     }
 }
 
 impl<T: Trouble> Troubles<T> {
     fn hand_over(&mut self) {
-        self.inherited.extend(self.current.drain(..).map(|seen| (seen.trouble.key(), seen)));
+        self.inherited.extend(
+            self.current
+                .drain(..)
+                .map(|seen| (seen.trouble.key(), seen)),
+        );
     }
 
     fn complete(&mut self, reported: &mut Vec<T>, now_ms: u64) {
-        self.inherited.retain(|_, seen| now_ms.abs_diff(seen.at_ms) < seen.trouble.hold_ms());
+        self.inherited
+            .retain(|_, seen| now_ms.abs_diff(seen.at_ms) < seen.trouble.hold_ms());
         for trouble in reported.iter_mut() {
             if let Some(earlier) = self.inherited.get_mut(&trouble.key()) {
                 trouble.continue_from(&earlier.trouble, now_ms.abs_diff(earlier.at_ms));
                 earlier.is_confirmed = true;
             }
         }
-        let sighting =
-            |trouble: &T| Sighting { trouble: trouble.clone(), at_ms: now_ms, is_confirmed: false };
+        let sighting = |trouble: &T| Sighting {
+            trouble: trouble.clone(),
+            at_ms: now_ms,
+            is_confirmed: false,
+        };
         self.current = reported.iter().map(sighting).collect();
-        for earlier in self.inherited.values().filter(|earlier| !earlier.is_confirmed) {
+        for earlier in self
+            .inherited
+            .values()
+            .filter(|earlier| !earlier.is_confirmed)
+        {
             let mut trouble = earlier.trouble.clone();
             trouble.continue_from(&earlier.trouble, now_ms.abs_diff(earlier.at_ms));
             reported.push(trouble);

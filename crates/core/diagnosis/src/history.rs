@@ -46,7 +46,12 @@ impl Dependency {
                 | ProblemKind::DatacenterNameShared
         );
         let datacenter = is_datacenter.then(|| finding.subject.datacenter.clone());
-        let services = finding.effects.breaks.iter().cloned().map(Dependency::Service);
+        let services = finding
+            .effects
+            .breaks
+            .iter()
+            .cloned()
+            .map(Dependency::Service);
         services.chain(datacenter.map(Dependency::Datacenter))
     }
 }
@@ -58,7 +63,12 @@ impl History {
         let now_ms = facts.now_ms;
         let has_leader = facts.leader.absence.is_none();
         self.led_since_ms = has_leader.then(|| self.led_since_ms.unwrap_or(now_ms));
-        let unhealthy = facts.leader.servers.iter().flatten().filter(|server| !server.is_healthy);
+        let unhealthy = facts
+            .leader
+            .servers
+            .iter()
+            .flatten()
+            .filter(|server| !server.is_healthy);
         let unhealthy = unhealthy.map(|server| {
             let since_ms = self.unhealthy_since_ms.get(&server.name).copied();
             (server.name.clone(), since_ms.unwrap_or(now_ms).min(now_ms))
@@ -74,9 +84,11 @@ impl History {
         self.since_ms = since.collect();
 
         let broken = SortedSet::from_iter(findings.iter().flat_map(Dependency::broken_by));
-        self.recovered_at_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < AFTERMATH_MS);
+        self.recovered_at_ms
+            .retain(|_, at_ms| now_ms.abs_diff(*at_ms) < AFTERMATH_MS);
         let recovered = self.broken.iter().filter(|cause| !broken.contains(*cause));
-        self.recovered_at_ms.extend(recovered.map(|cause| (cause.clone(), now_ms)));
+        self.recovered_at_ms
+            .extend(recovered.map(|cause| (cause.clone(), now_ms)));
         self.broken = broken;
     }
 
@@ -89,7 +101,8 @@ impl History {
         let agents = u64::try_from(facts.agents.len()).unwrap_or(u64::MAX);
         let more_ms = FORMING_MS_PER_AGENT.saturating_mul(agents);
         let forming_ms = FORMING_MS_MAX.min(FORMING_MS_MIN.saturating_add(more_ms));
-        self.led_since_ms.is_none_or(|since_ms| facts.now_ms.abs_diff(since_ms) < forming_ms)
+        self.led_since_ms
+            .is_none_or(|since_ms| facts.now_ms.abs_diff(since_ms) < forming_ms)
     }
 
     pub(crate) fn unhealthy_since_ms(&self, server: &str) -> Option<u64> {
@@ -98,6 +111,8 @@ impl History {
 
     /// True if a failure that began at this time may be the aftermath of one of `dependency`.
     pub(crate) fn is_aftermath(&self, dependency: &Dependency, since_ms: u64) -> bool {
-        self.recovered_at_ms.get(dependency).is_some_and(|at_ms| since_ms <= *at_ms)
+        self.recovered_at_ms
+            .get(dependency)
+            .is_some_and(|at_ms| since_ms <= *at_ms)
     }
 }

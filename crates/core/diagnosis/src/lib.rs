@@ -65,9 +65,19 @@ pub fn diagnose(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Diagnos
         }
         problems.push(finding.into_problem(viewer.remote_name(facts)));
     }
-    let omitted =
-        omitted.into_iter().map(|((severity, kind), count)| Omitted { kind, severity, count });
-    Diagnosis::new(&facts.datacenter, problems, omitted.collect(), unchecked::find(facts, viewer))
+    let omitted = omitted
+        .into_iter()
+        .map(|((severity, kind), count)| Omitted {
+            kind,
+            severity,
+            count,
+        });
+    Diagnosis::new(
+        &facts.datacenter,
+        problems,
+        omitted.collect(),
+        unchecked::find(facts, viewer),
+    )
 }
 
 /// All problems, the worst first.
@@ -90,7 +100,10 @@ fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Finding> {
 /// The diagnosis of an agent that reaches no server of its own datacenter. It last heard from one
 /// at `since_ms`.
 pub fn without_servers(datacenter: &str, cause: &str, since_ms: Option<u64>) -> Diagnosis {
-    let finding = Finding { since_ms, ..Finding::critical(ProblemKind::NoServers, "") };
+    let finding = Finding {
+        since_ms,
+        ..Finding::critical(ProblemKind::NoServers, "")
+    };
     unanswered(datacenter, finding.because(cause).into_problem(None))
 }
 

@@ -26,11 +26,21 @@ pub fn of_old_servers(datacenter: &str, rows: &FailingRows, remote: Option<&str>
     let services = rows.services.as_ref().map_or(&[][..], |page| &page.rows);
     let nodes = rows.nodes.as_ref().map_or(&[][..], |page| &page.rows);
     let mut findings = Vec::from_iter(nodes.iter().filter_map(|node| of_node(node, services)));
-    findings.extend(services.iter().filter_map(|service| of_service(service, services)));
+    findings.extend(
+        services
+            .iter()
+            .filter_map(|service| of_service(service, services)),
+    );
     findings.order_by(|one, other| one.order().cmp(&other.order()));
     let unlisted = [
-        (ProblemKind::NodeCheckFailing, rows.nodes.as_ref().map(unlisted)),
-        (ProblemKind::ServiceFailing, rows.services.as_ref().map(unlisted)),
+        (
+            ProblemKind::NodeCheckFailing,
+            rows.nodes.as_ref().map(unlisted),
+        ),
+        (
+            ProblemKind::ServiceFailing,
+            rows.services.as_ref().map(unlisted),
+        ),
     ];
     let omitted = unlisted.into_iter().filter_map(|(kind, count)| {
         Some(Omitted {
@@ -39,7 +49,10 @@ pub fn of_old_servers(datacenter: &str, rows: &FailingRows, remote: Option<&str>
             count: count.filter(|count| *count > 0)?,
         })
     });
-    let problems = findings.into_iter().map(|finding| finding.into_problem(remote)).collect();
+    let problems = findings
+        .into_iter()
+        .map(|finding| finding.into_problem(remote))
+        .collect();
     let unchecked = Unchecked::new(Area::ALL.to_vec(), UncheckedReason::OldServers, "");
     Diagnosis::new(datacenter, problems, omitted.collect(), vec![unchecked])
 }
@@ -56,10 +69,17 @@ fn of_node(node: &ListedNode, services: &[ListedService]) -> Option<Finding> {
     finding.severity = Severity::critical_if(node.status == Health::Critical && !is_planned);
     finding.total = node.instances;
     let is_here = |check: &ListedCheck| check.service_id.is_empty() && check.node == node.name;
-    for service in services.iter().filter(|row| row.problem.as_ref().is_some_and(is_here)) {
+    for service in services
+        .iter()
+        .filter(|row| row.problem.as_ref().is_some_and(is_here))
+    {
         let effects = &mut finding.effects;
         let is_down = service.status == Health::Critical;
-        let names = if is_down { &mut effects.unavailable } else { &mut effects.affected };
+        let names = if is_down {
+            &mut effects.unavailable
+        } else {
+            &mut effects.affected
+        };
         names.insert(service.name.clone());
     }
     Some(finding)
@@ -67,7 +87,10 @@ fn of_node(node: &ListedNode, services: &[ListedService]) -> Option<Finding> {
 
 /// None if its node or the service of this sidecar is the cause.
 fn of_service(service: &ListedService, all: &[ListedService]) -> Option<Finding> {
-    let check = service.problem.as_ref().filter(|check| !check.service_id.is_empty())?;
+    let check = service
+        .problem
+        .as_ref()
+        .filter(|check| !check.service_id.is_empty())?;
     let served = service.name.strip_suffix(SIDECAR_SUFFIX);
     let is_cause = |other: &ListedService| {
         served == Some(other.name.as_str())
@@ -103,7 +126,11 @@ fn of_listed(kind: ProblemKind, name: &str, check: &ListedCheck) -> Finding {
     };
     let finding = of_check(kind, ServiceName::from(name).folded().as_str(), &row, 0);
     let since_ms = Some(u64::from(check.since) * 1000).filter(|since_ms| *since_ms > 0);
-    Finding { since_ms, is_flapping: check.flapping, ..finding }
+    Finding {
+        since_ms,
+        is_flapping: check.flapping,
+        ..finding
+    }
 }
 
 fn unlisted<T>(page: &Page<T>) -> usize {

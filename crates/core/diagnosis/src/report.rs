@@ -36,7 +36,14 @@ impl Diagnosis {
             None => Verdict::Unknown,
         };
         let total = problems.len() + omitted.iter().map(|others| others.count).sum::<usize>();
-        Diagnosis { datacenter: datacenter.to_owned(), status, total, problems, omitted, unchecked }
+        Diagnosis {
+            datacenter: datacenter.to_owned(),
+            status,
+            total,
+            problems,
+            omitted,
+            unchecked,
+        }
     }
 
     /// Decodes a response. The crates that read one share this copy of the decoder.
@@ -51,14 +58,27 @@ impl Diagnosis {
     #[must_use]
     pub fn before_first_election(self) -> Diagnosis {
         let unchecked = Unchecked::new(Area::ALL.to_vec(), UncheckedReason::NoLeader, "");
-        Diagnosis::new(&self.datacenter, self.problems, self.omitted, vec![unchecked])
+        Diagnosis::new(
+            &self.datacenter,
+            self.problems,
+            self.omitted,
+            vec![unchecked],
+        )
     }
 
     /// The number of such problems, with those that are omitted.
     pub fn count(&self, kind: ProblemKind, severity: Severity) -> usize {
-        let listed = self.problems.iter().map(|problem| (problem.kind, problem.severity, 1));
-        let omitted = self.omitted.iter().map(|rest| (rest.kind, rest.severity, rest.count));
-        let matching = listed.chain(omitted).filter(|row| (row.0, row.1) == (kind, severity));
+        let listed = self
+            .problems
+            .iter()
+            .map(|problem| (problem.kind, problem.severity, 1));
+        let omitted = self
+            .omitted
+            .iter()
+            .map(|rest| (rest.kind, rest.severity, rest.count));
+        let matching = listed
+            .chain(omitted)
+            .filter(|row| (row.0, row.1) == (kind, severity));
         matching.map(|(.., count)| count).sum()
     }
 }
@@ -192,7 +212,11 @@ impl Severity {
     }
 
     pub(crate) fn critical_if(is_critical: bool) -> Severity {
-        if is_critical { Severity::Critical } else { Severity::Warning }
+        if is_critical {
+            Severity::Critical
+        } else {
+            Severity::Warning
+        }
     }
 }
 
@@ -294,7 +318,12 @@ pub struct Unchecked {
 impl Unchecked {
     pub(crate) fn new(areas: Vec<Area>, reason: UncheckedReason, detail: &str) -> Unchecked {
         let summary = wording::unchecked(&areas, reason, detail);
-        Unchecked { areas, reason, detail: detail.to_owned(), summary }
+        Unchecked {
+            areas,
+            reason,
+            detail: detail.to_owned(),
+            summary,
+        }
     }
 }
 

@@ -28,8 +28,12 @@ pub(crate) fn add(
     }
     if let Some(cause) = &facts.leader.absence {
         // The cause names the lost servers. Their nodes stay listed if services ran on them.
-        let is_server =
-            |key: &str| facts.view.servers().any(|row| row.name.folded().as_str() == key);
+        let is_server = |key: &str| {
+            facts
+                .view
+                .servers()
+                .any(|row| row.name.folded().as_str() == key)
+        };
         findings.retain(|node| {
             node.kind != ProblemKind::NodeLost || node.total > 0 || !is_server(&node.key)
         });
@@ -40,13 +44,22 @@ pub(crate) fn add(
     }
     let servers = facts.leader.servers.as_deref().unwrap_or_default();
     let severity = Severity::critical_if(!tolerates_failure(servers));
-    let disks = facts.agents.iter().filter_map(|agent| Some((agent.name.as_str(), agent.disk?)));
+    let disks = facts
+        .agents
+        .iter()
+        .filter_map(|agent| Some((agent.name.as_str(), agent.disk?)));
     let is_down = |name: &str| servers.iter().any(|row| row.name == name && !row.is_alive);
     let disks = Vec::from_iter(disks.filter(|(name, _)| !is_down(name)));
-    for server in servers.iter().filter(|row| disks.iter().all(|(name, _)| *name != row.name)) {
+    for server in servers
+        .iter()
+        .filter(|row| disks.iter().all(|(name, _)| *name != row.name))
+    {
         let key = key_of(&server.name);
         let is_its_node = |node: &Finding| node.kind == ProblemKind::NodeLost && node.key == key;
-        let lost = findings.iter().position(is_its_node).map(|at| findings.remove(at));
+        let lost = findings
+            .iter()
+            .position(is_its_node)
+            .map(|at| findings.remove(at));
         let since_ms = history.unhealthy_since_ms(&server.name);
         let has_lasted = since_ms.is_some_and(|ms| facts.now_ms >= ms + UNHEALTHY_MS_MIN);
         if lost.is_some() || !server.is_alive || has_lasted {
@@ -100,7 +113,11 @@ fn of_server(
 /// A server that was removed is missed only by its number.
 fn too_few(servers: &[ServerHealth], facts: &Facts, history: &History) -> Option<Finding> {
     let voters = servers.iter().filter(|server| server.is_voter).count();
-    let expected = facts.agents.iter().filter_map(|agent| agent.expected_servers).min();
+    let expected = facts
+        .agents
+        .iter()
+        .filter_map(|agent| agent.expected_servers)
+        .min();
     let cause = match (voters, expected) {
         (_, Some(expected)) if voters < expected && history.is_forming(facts) => return None,
         (2, _) => "two servers vote, so writes fail if either of them does".to_owned(),
@@ -115,7 +132,10 @@ fn too_few(servers: &[ServerHealth], facts: &Facts, history: &History) -> Option
 /// True if one more voter may fail.
 fn tolerates_failure(servers: &[ServerHealth]) -> bool {
     let voters = servers.iter().filter(|server| server.is_voter);
-    let healthy = voters.clone().filter(|server| server.is_healthy && server.is_alive).count();
+    let healthy = voters
+        .clone()
+        .filter(|server| server.is_healthy && server.is_alive)
+        .count();
     healthy > voters.count() / 2 + 1
 }
 

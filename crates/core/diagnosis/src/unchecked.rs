@@ -23,7 +23,10 @@ struct Gaps<'a>(SortedMap<(UncheckedReason, &'a str), SortedSet<Area>>);
 
 impl<'a> Gaps<'a> {
     fn add(&mut self, areas: &[Area], reason: UncheckedReason, detail: &'a str) {
-        self.0.entry((reason, detail)).or_default().extend(areas.iter().copied());
+        self.0
+            .entry((reason, detail))
+            .or_default()
+            .extend(areas.iter().copied());
     }
 }
 
@@ -47,11 +50,20 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Unchecked> {
     }
     // Only a leader records what checks find.
     if leader.absence.is_some() {
-        gaps.add(&[Services, Nodes, Proxies, Backups, Copies], UncheckedReason::NoLeader, "");
+        gaps.add(
+            &[Services, Nodes, Proxies, Backups, Copies],
+            UncheckedReason::NoLeader,
+            "",
+        );
     } else if facts.is_view_behind {
         gaps.add(CHECKED_AREAS, UncheckedReason::ServerBehind, "");
     }
-    if let Some(new) = facts.federation.others.iter().find(|other| other.probe.is_none()) {
+    if let Some(new) = facts
+        .federation
+        .others
+        .iter()
+        .find(|other| other.probe.is_none())
+    {
         gaps.add(&[Datacenters], UncheckedReason::NotAsked, &new.name);
     }
     let unchecked = |((reason, detail), areas): (_, SortedSet<Area>)| {
@@ -62,7 +74,11 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Unchecked> {
 
 fn nodes_with_envoy(facts: &Facts, viewer: Viewer<'_>) -> Option<String> {
     let filter = viewer.filter();
-    let names = facts.agents.iter().filter(|agent| agent.has_envoy).map(|agent| &agent.name);
+    let names = facts
+        .agents
+        .iter()
+        .filter(|agent| agent.has_envoy)
+        .map(|agent| &agent.name);
     let shown = names.filter(|name| filter.shows(Resource::Node, name.as_str()));
     let shown = BTreeSet::from_iter(shown.cloned());
     (!shown.is_empty()).then(|| first_names(&shown).to_string())
@@ -70,15 +86,31 @@ fn nodes_with_envoy(facts: &Facts, viewer: Viewer<'_>) -> Option<String> {
 
 fn add_hidden(gaps: &mut Gaps<'_>, viewer: Viewer<'_>) {
     let permissions: [(bool, &str, &[Area]); 5] = [
-        (viewer.reads_all(Resource::Service), "service:read", &[Services, Proxies, Calls]),
+        (
+            viewer.reads_all(Resource::Service),
+            "service:read",
+            &[Services, Proxies, Calls],
+        ),
         (
             viewer.reads_all(Resource::Node),
             "node:read",
             &[Services, Nodes, Proxies, Configuration, Releases],
         ),
-        (viewer.reads_all(Resource::Intention), "intention:read", &[Calls]),
-        (viewer.reads_all(Resource::Key), "key:read", &[Configuration]),
-        (viewer.has_operator_permission(), "operator:read", OPERATOR_AREAS),
+        (
+            viewer.reads_all(Resource::Intention),
+            "intention:read",
+            &[Calls],
+        ),
+        (
+            viewer.reads_all(Resource::Key),
+            "key:read",
+            &[Configuration],
+        ),
+        (
+            viewer.has_operator_permission(),
+            "operator:read",
+            OPERATOR_AREAS,
+        ),
     ];
     for (_, permission, areas) in permissions.into_iter().filter(|(has_it, ..)| !has_it) {
         gaps.add(areas, UncheckedReason::Permission, permission);

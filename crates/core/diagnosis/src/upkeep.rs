@@ -49,7 +49,9 @@ fn root(facts: &Facts) -> Option<Finding> {
     let root = facts.view.connect().active()?;
     let made_at_s = root.not_before_s.saturating_add_unsigned(BACKDATING_S);
     let life_s = root.not_after_s.saturating_sub(made_at_s);
-    let left_s = root.not_after_s.saturating_sub_unsigned(facts.now_ms / 1000);
+    let left_s = root
+        .not_after_s
+        .saturating_sub_unsigned(facts.now_ms / 1000);
     (left_s < ROOT_WARNING_S_MAX.min(life_s / ROOT_LIFE_PARTS)).then(|| {
         let day = day_of(GoTime::from_unix_secs(root.not_after_s));
         expiring(ProblemKind::CaExpiring, &day, facts.now_ms)
@@ -65,13 +67,18 @@ fn early_root(facts: &Facts) -> Option<Finding> {
     }
     let start = GoTime::from_unix_secs(root.not_before_s);
     let finding = Finding::critical(ProblemKind::CaNotValidYet, "");
-    Some(finding.because(&format!("it is valid from {start}, so a clock is or was wrong")))
+    Some(finding.because(&format!(
+        "it is valid from {start}, so a clock is or was wrong"
+    )))
 }
 
 /// Reports each silent datacenter that keeps an old root trusted. This is not folded into the
 /// outage, because it outlasts the pool's memory of that datacenter and needs another decision.
 fn kept_roots(federation: &FederationFacts) -> impl Iterator<Item = Finding> {
-    let silent = federation.awaited_by_ca.iter().filter(|name| is_silent(federation, name));
+    let silent = federation
+        .awaited_by_ca
+        .iter()
+        .filter(|name| is_silent(federation, name));
     silent.map(|name| {
         let mut finding = Finding::warning(ProblemKind::OldRootKept, name);
         finding.subject.datacenter.clone_from(name);
@@ -82,7 +89,9 @@ fn kept_roots(federation: &FederationFacts) -> impl Iterator<Item = Finding> {
 /// True if the datacenter has failed its last probe, or the WAN pool no longer lists it.
 fn is_silent(federation: &FederationFacts, name: &str) -> bool {
     match federation.others.iter().find(|other| other.name == name) {
-        Some(other) => other.probe.is_some_and(|probe| probe.outcome != ProbeOutcome::Answered),
+        Some(other) => other
+            .probe
+            .is_some_and(|probe| probe.outcome != ProbeOutcome::Answered),
         None => true,
     }
 }
@@ -96,7 +105,11 @@ pub(crate) fn expiring(kind: ProblemKind, day: &str, now_ms: u64) -> Finding {
 }
 
 pub(crate) fn day_of(time: GoTime) -> String {
-    time.to_string().split('T').next().unwrap_or_default().to_owned()
+    time.to_string()
+        .split('T')
+        .next()
+        .unwrap_or_default()
+        .to_owned()
 }
 
 fn backup(facts: &Facts) -> Option<Finding> {
@@ -110,28 +123,45 @@ fn backup(facts: &Facts) -> Option<Finding> {
         let last = GoTime::from_unix_ms(schedule.since_ms - schedule.since_ms % 1000);
         let finding = Finding::warning(ProblemKind::BackupLate, "");
         let since_ms = Some(schedule.since_ms + 2 * schedule.interval_ms);
-        Finding { since_ms, ..finding }.because(&format!("the last one began at {last}"))
+        Finding {
+            since_ms,
+            ..finding
+        }
+        .because(&format!("the last one began at {last}"))
     })
 }
 
 fn releases(facts: &Facts, viewer: Viewer<'_>) -> Option<Finding> {
     let filter = viewer.filter();
-    let agents = facts.agents.iter().filter(|agent| filter.shows(Resource::Node, &agent.name));
+    let agents = facts
+        .agents
+        .iter()
+        .filter(|agent| filter.shows(Resource::Node, &agent.name));
     // Other programs in the gossip pool name no build.
     let agents = agents.filter(|agent| !agent.build.is_empty());
-    let first = agents.clone().next().filter(|_| !viewer.audience.blocks_catalog)?;
+    let first = agents
+        .clone()
+        .next()
+        .filter(|_| !viewer.audience.blocks_catalog)?;
     if agents.clone().all(|agent| agent.build == first.build) {
         return None;
     }
     let mut by_release = SortedMap::<String, BTreeSet<String>>::new();
     for agent in agents {
-        by_release.entry(release(&agent.build)).or_default().insert(agent.name.clone());
+        by_release
+            .entry(release(&agent.build))
+            .or_default()
+            .insert(agent.name.clone());
     }
-    let groups =
-        by_release.iter().map(|(release, nodes)| format!("{release}: {}", first_names(nodes)));
+    let groups = by_release
+        .iter()
+        .map(|(release, nodes)| format!("{release}: {}", first_names(nodes)));
     let cause = Vec::from_iter(groups).join("; ");
     let finding = Finding::warning(ProblemKind::ReleasesDiffer, "").because(&cause);
-    (by_release.len() > 1).then_some(Finding { count: by_release.len(), ..finding })
+    (by_release.len() > 1).then_some(Finding {
+        count: by_release.len(),
+        ..finding
+    })
 }
 
 /// The tag has the version of Consul's API, the commit if it is known, and since 0.5 the release.

@@ -29,7 +29,10 @@ pub struct Viewer<'a> {
 impl<'a> Viewer<'a> {
     /// One from whom nothing is hidden.
     pub fn unlimited() -> Viewer<'static> {
-        Viewer { rights: &Rights::All, audience: Audience::default() }
+        Viewer {
+            rights: &Rights::All,
+            audience: Audience::default(),
+        }
     }
 
     pub(crate) fn filter(self) -> RowFilter<'a> {
@@ -41,7 +44,13 @@ impl<'a> Viewer<'a> {
     }
 
     /// As for `/v1/connect/traffic`, this also needs the intentions of the destination.
-    pub(crate) fn reads_calls(self, CallEnds { source, destination }: CallEnds<'_>) -> bool {
+    pub(crate) fn reads_calls(
+        self,
+        CallEnds {
+            source,
+            destination,
+        }: CallEnds<'_>,
+    ) -> bool {
         let shows = |resource, name: &str| match name {
             WILDCARD => self.reads_all(resource),
             name => self.filter().shows(resource, name),

@@ -8,7 +8,14 @@ use crate::report::ProblemKind::{self, *};
 use crate::report::{Area, Problem, Severity, Subject, UncheckedReason};
 
 pub(crate) fn summary(problem: &Problem) -> String {
-    let Subject { service, node, check, datacenter, prefix, .. } = &problem.subject;
+    let Subject {
+        service,
+        node,
+        check,
+        datacenter,
+        prefix,
+        ..
+    } = &problem.subject;
     let (count, total, nodes) = (problem.count, problem.total, &problem.nodes);
     let share = format!("{service}: {count} of {}", counted(total, "instance"));
     let verb = |one: &'static str, many: &'static str| if count == 1 { one } else { many };
@@ -31,7 +38,10 @@ pub(crate) fn summary(problem: &Problem) -> String {
         DatacenterNoLeader => format!("The datacenter {datacenter} has no leader."),
         DatacenterNameShared => format!("Several clusters are named {datacenter}."),
         PrimaryDisputed => "The datacenters disagree about which is the primary.".to_owned(),
-        NodeLost => format!("The node {node} is lost, with {}.", counted(total, "instance")),
+        NodeLost => format!(
+            "The node {node} is lost, with {}.",
+            counted(total, "instance")
+        ),
         NodeCutOff if problem.nodes.count > 1 => format!(
             "At least {} nodes are cut off, so the catalog may be wrong about them.",
             problem.nodes.count
@@ -44,12 +54,18 @@ pub(crate) fn summary(problem: &Problem) -> String {
         SidecarFailing if is_unavailable => format!("{service} has no healthy sidecar."),
         SidecarFailing => format!("{share} {} a failing sidecar.", verb("has", "have")),
         ProxyFailing => {
-            format!("{share} {} a proxy that hangs or cannot open a port.", verb("has", "have"))
+            format!(
+                "{share} {} a proxy that hangs or cannot open a port.",
+                verb("has", "have")
+            )
         }
         CallsFailing if datacenter.is_empty() => format!("Calls to {service} fail."),
         CallsFailing => format!("Calls to {service} in {datacenter} fail."),
         CallsDenied => format!("Calls from {} to {service} are denied.", problem.callers),
-        ProxyOutdated => format!("{share} {} a proxy that is out of date.", verb("has", "have")),
+        ProxyOutdated => format!(
+            "{share} {} a proxy that is out of date.",
+            verb("has", "have")
+        ),
         ConfigurationRefused if problem.nodes.count == 1 => {
             format!("The node {node} cannot apply its configuration from {prefix:?}.")
         }
@@ -94,8 +110,19 @@ fn of_balancer(problem: &Problem) -> String {
     }
 }
 
-fn of_balancer_certificate(Problem { subject, nodes, severity, .. }: &Problem) -> String {
-    let Subject { certificate, expires, .. } = subject;
+fn of_balancer_certificate(
+    Problem {
+        subject,
+        nodes,
+        severity,
+        ..
+    }: &Problem,
+) -> String {
+    let Subject {
+        certificate,
+        expires,
+        ..
+    } = subject;
     let state = match severity {
         _ if expires.is_empty() => "is not available".to_owned(),
         Severity::Critical => format!("has expired or expires today: {expires}"),
@@ -173,7 +200,15 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
 /// None if the kind has none, or a name cannot be typed. `remote` is the datacenter of the problem,
 /// for a viewer in another one.
 pub(crate) fn command(problem: &Problem, remote: Option<&str>) -> Option<String> {
-    let Subject { service, node, service_id, caller, datacenter, prefix, .. } = &problem.subject;
+    let Subject {
+        service,
+        node,
+        service_id,
+        caller,
+        datacenter,
+        prefix,
+        ..
+    } = &problem.subject;
     let of_servers = |name: &str, arguments: &[&str]| {
         let flag = remote.map(|datacenter| format!("-datacenter={datacenter}"));
         command_line(name, flag, arguments)
@@ -213,9 +248,11 @@ pub(crate) fn command(problem: &Problem, remote: Option<&str>) -> Option<String>
         OldRootKept => of_servers("operator remove-datacenter", &[datacenter]),
         BackupFailed | BackupLate => of_servers("operator backup", &[]),
         NodeMaintenance => of_agent("maint -disable"),
-        ServiceMaintenance => {
-            command_line("maint -disable", Some(format!("-service={service_id}")), &[])
-        }
+        ServiceMaintenance => command_line(
+            "maint -disable",
+            Some(format!("-service={service_id}")),
+            &[],
+        ),
         _ => None,
     }
 }

@@ -78,7 +78,11 @@ impl Arranger {
         let is_due = self
             .surveyed_at
             .is_none_or(|at| has_reason && site.now >= at + self.pause.max(SURVEY_PAUSE_MIN));
-        if is_due || is_new_task { ArrangeStep::Survey } else { ArrangeStep::Idle }
+        if is_due || is_new_task {
+            ArrangeStep::Survey
+        } else {
+            ArrangeStep::Idle
+        }
     }
 
     pub fn surveyed(&mut self, site: Site<'_>, peers: &[Peer]) -> ArrangeStep {
@@ -145,7 +149,11 @@ impl Arranger {
         self.taking_over_since.get_or_insert(site.now);
         // A primary that has handed over a moment ago has the last writes.
         let lacks_source = answered(peers).all(|(name, _)| name != site.primary());
-        let patience = if is_promoted { CATCH_UP_TIME_MAX } else { REJOIN_TIME };
+        let patience = if is_promoted {
+            CATCH_UP_TIME_MAX
+        } else {
+            REJOIN_TIME
+        };
         let waits = lacks_source && self.is_patient(site, patience);
         if self.obstacle.is_some() || !site.is_leader || waits {
             return ArrangeStep::Idle;
@@ -154,21 +162,30 @@ impl Arranger {
         let others = related().filter(|(name, it)| *name != site.primary() && it.is_in_step);
         // The others have nothing that a primary lacks, unless they name it as a difference.
         let others = others.filter(|_| !is_promoted || lacks_source);
-        ArrangeStep::CatchUp(source.chain(others).map(|(name, _)| name.to_owned()).collect())
+        ArrangeStep::CatchUp(
+            source
+                .chain(others)
+                .map(|(name, _)| name.to_owned())
+                .collect(),
+        )
     }
 
     /// True if it has found a promotion that the state does not have yet.
     fn knows_promotion(&self, site: Site<'_>) -> bool {
-        self.found.as_ref().is_some_and(|claim| supersedes(site, claim))
+        self.found
+            .as_ref()
+            .is_some_and(|claim| supersedes(site, claim))
     }
 
     fn is_patient(&self, site: Site<'_>, time: Duration) -> bool {
-        self.taking_over_since.is_some_and(|since| site.now < since + time)
+        self.taking_over_since
+            .is_some_and(|since| site.now < since + time)
     }
 }
 
 fn is_promoted(site: Site<'_>) -> bool {
-    site.claim().is_some_and(|claim| claim.primary == site.name())
+    site.claim()
+        .is_some_and(|claim| claim.primary == site.name())
 }
 
 /// A takeover ends all conflicts. The others then name the rows in which they differ, but nobody
@@ -196,8 +213,15 @@ fn keeps_own_tokens(site: Site<'_>) -> bool {
 /// The write that tells the other servers this one's `primary_datacenter`.
 fn report_setting(site: Site<'_>) -> Option<Command> {
     let (obeyed, primary) = (site.ownership().configured, &site.settings.primary);
-    let reported = site.view.copies().configured(site.raft_id).unwrap_or(&obeyed);
-    let report = || CopyCommand::Configured { raft_id: site.raft_id, primary: primary.clone() };
+    let reported = site
+        .view
+        .copies()
+        .configured(site.raft_id)
+        .unwrap_or(&obeyed);
+    let report = || CopyCommand::Configured {
+        raft_id: site.raft_id,
+        primary: primary.clone(),
+    };
     (reported != primary && site.view.server(site.raft_id).is_some()).then(|| command(report()))
 }
 
@@ -211,7 +235,10 @@ fn new_setting(site: Site<'_>) -> Option<&str> {
         }
     }
     let half = site.view.current_servers().count() / 2;
-    counts.into_iter().find(|(name, count)| *count > half && *name != obeyed).map(|(name, _)| name)
+    counts
+        .into_iter()
+        .find(|(name, count)| *count > half && *name != obeyed)
+        .map(|(name, _)| name)
 }
 
 /// The leader's write for settings that the state does not have yet.
@@ -223,7 +250,12 @@ fn obey_settings(site: Site<'_>) -> Option<Command> {
         return Some(site.arrange(ownership_after_config_change(site, configured)));
     }
     let wanted = site.arrangement(site.view.copies().ownership().cloned());
-    let streams = site.view.copies().streams().iter().map(|(scope, it)| (scope, &it.settings));
+    let streams = site
+        .view
+        .copies()
+        .streams()
+        .iter()
+        .map(|(scope, it)| (scope, &it.settings));
     (!streams.eq(&wanted.streams)).then(|| command(CopyCommand::Arrange(wanted)))
 }
 
@@ -250,10 +282,23 @@ pub fn ownership_after_config_change(site: Site<'_>, configured: &str) -> Owners
 fn join_own_federation(site: Site<'_>, peers: &[Peer]) -> Option<Command> {
     let own = site.view.copies().written(&CopyScope::Access);
     let (_, primary) = answered(peers).find(|(name, _)| *name == site.primary())?;
-    let ownership = site.view.copies().ownership().filter(|_| keeps_own_tokens(site))?;
+    let ownership = site
+        .view
+        .copies()
+        .ownership()
+        .filter(|_| keeps_own_tokens(site))?;
     let mut arrangement = site.arrangement(Some(ownership.clone()));
     let (source, lacks_tokens) = (ownership.primary.clone(), site.lacks_tokens());
-    arrangement.streams.insert(CopyScope::Access, StreamSettings { source, lacks_tokens });
-    let is_copied = primary.lineage.within(&CopyScope::Access).is_related_to(&own);
+    arrangement.streams.insert(
+        CopyScope::Access,
+        StreamSettings {
+            source,
+            lacks_tokens,
+        },
+    );
+    let is_copied = primary
+        .lineage
+        .within(&CopyScope::Access)
+        .is_related_to(&own);
     is_copied.then(|| command(CopyCommand::Arrange(arrangement)))
 }

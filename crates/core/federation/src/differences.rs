@@ -22,7 +22,10 @@ const CONTENT_CHARS_MAX: usize = 1000;
 
 /// What the status of a copy says about all its conflicts; none if it has none.
 pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {
-    match (summary_to_settle(view, scope, shows_names), summary_of_revocations(view, scope)) {
+    match (
+        summary_to_settle(view, scope, shows_names),
+        summary_of_revocations(view, scope),
+    ) {
         (Some(to_settle), Some(revocations)) => Some(format!("{to_settle}; {revocations}")),
         (to_settle, revocations) => to_settle.or(revocations),
     }
@@ -32,7 +35,11 @@ pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<Stri
 pub fn summary_of_revocations(view: &View, scope: &CopyScope) -> Option<String> {
     let source = &view.copies().streams().get(scope)?.settings.source;
     let count = pending_revocations(view, scope).count();
-    let tokens = if count == 1 { "revoked token" } else { "revoked tokens" };
+    let tokens = if count == 1 {
+        "revoked token"
+    } else {
+        "revoked tokens"
+    };
     (count > 0)
         .then(|| format!("{source} has yet to delete {count} {tokens}, and is asked until it does"))
 }
@@ -45,9 +52,19 @@ pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> O
         let (kind, name) = kind_and_name(view, id, conflict);
         format!("{kind} {name}")
     });
-    let names = if shows_names { format!(": {}", some_names(names)) } else { String::new() };
-    let (source, rows) =
-        (&stream.settings.source, if count == 1 { "row differs" } else { "rows differ" });
+    let names = if shows_names {
+        format!(": {}", some_names(names))
+    } else {
+        String::new()
+    };
+    let (source, rows) = (
+        &stream.settings.source,
+        if count == 1 {
+            "row differs"
+        } else {
+            "rows differ"
+        },
+    );
     match stream.is_foreign {
         _ if count == 0 => None,
         true if may_be_promoted_early(view, scope) => Some(format!(
@@ -71,7 +88,9 @@ fn conflicts_to_settle<'a>(
     scope: &'a CopyScope,
 ) -> impl Iterator<Item = (&'a RowId, &'a Conflict)> {
     let copies = view.copies();
-    copies.conflicts(scope).filter(move |(_, conflict)| !awaits_primary(copies, conflict))
+    copies
+        .conflicts(scope)
+        .filter(move |(_, conflict)| !awaits_primary(copies, conflict))
 }
 
 fn pending_revocations<'a>(
@@ -79,7 +98,9 @@ fn pending_revocations<'a>(
     scope: &'a CopyScope,
 ) -> impl Iterator<Item = (&'a RowId, &'a Conflict)> {
     let copies = view.copies();
-    copies.conflicts(scope).filter(move |(_, conflict)| awaits_primary(copies, conflict))
+    copies
+        .conflicts(scope)
+        .filter(move |(_, conflict)| awaits_primary(copies, conflict))
 }
 
 /// True for a former primary whose rows the new one has copied only without lineage. A new cluster
@@ -87,15 +108,21 @@ fn pending_revocations<'a>(
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
     !matches!(scope, CopyScope::Keys(_))
-        && copies.streams().get(scope).is_some_and(|stream| stream.is_foreign)
+        && copies
+            .streams()
+            .get(scope)
+            .is_some_and(|stream| stream.is_foreign)
         && copies.ownership().is_some_and(|it| it.was_primary)
         && !copies.has_learned(scope)
-        && copies.conflict(&RowId::acl(AclKind::Token, ANONYMOUS_ID)).is_none()
+        && copies
+            .conflict(&RowId::acl(AclKind::Token, ANONYMOUS_ID))
+            .is_none()
 }
 
 /// True if a caller may read the rows that a status would name.
 pub fn may_name<'a>(rights: &Rights, ids: impl Iterator<Item = &'a RowId>) -> bool {
-    ids.take(NAMES_MAX).all(|id| need(id, Access::Read).is_none_or(|it| rights.allows(it)))
+    ids.take(NAMES_MAX)
+        .all(|id| need(id, Access::Read).is_none_or(|it| rights.allows(it)))
 }
 
 pub(crate) fn some_names(names: impl Iterator<Item = impl Display>) -> String {
@@ -125,7 +152,18 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
                 ConflictKind::Replaced => ("replaced by the source", other, held.as_ref()),
             };
             let source_name = &stream.settings.source;
-            add(&mut all, view, rights, Sides { id, state, source_name, copy, source });
+            add(
+                &mut all,
+                view,
+                rights,
+                Sides {
+                    id,
+                    state,
+                    source_name,
+                    copy,
+                    source,
+                },
+            );
         }
     }
     for (scope, stream) in view.copies().streams() {
@@ -186,8 +224,17 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
     let held = view.copied_row(id);
     // The list shows the name of the copy's version, also if that was replaced.
-    let replaced = conflict.other.as_ref().filter(|_| conflict.kind == ConflictKind::Replaced);
-    name_of(id, replaced.or(held.as_ref()).or(conflict.other.as_ref()).map(|it| &it.row))
+    let replaced = conflict
+        .other
+        .as_ref()
+        .filter(|_| conflict.kind == ConflictKind::Replaced);
+    name_of(
+        id,
+        replaced
+            .or(held.as_ref())
+            .or(conflict.other.as_ref())
+            .map(|it| &it.row),
+    )
 }
 
 fn name_of(id: &RowId, row: Option<&CopiedRow>) -> (String, String) {
@@ -210,7 +257,10 @@ fn content(tables: &AclTables, row: &CopiedRow) -> String {
         CopiedRow::Key(row) => String::from_utf8_lossy(row.value()).into_owned(),
     };
     let cut = text.chars().nth(CONTENT_CHARS_MAX).map(|_| "...");
-    text.chars().take(CONTENT_CHARS_MAX).chain(cut.unwrap_or_default().chars()).collect()
+    text.chars()
+        .take(CONTENT_CHARS_MAX)
+        .chain(cut.unwrap_or_default().chars())
+        .collect()
 }
 
 fn access_content(tables: &AclTables, row: &AclRow) -> String {
@@ -222,17 +272,29 @@ fn access_content(tables: &AclTables, row: &AclRow) -> String {
     };
     if let Details::Policy(policy) = &row.details {
         let places = policy.datacenters.join(", ");
-        let places = if places.is_empty() { places } else { format!(", in {places}") };
+        let places = if places.is_empty() {
+            places
+        } else {
+            format!(", in {places}")
+        };
         return with_title(policy.text.trim()) + &places;
     }
     let grant = |grant: &Grant| match (grant, grant.template()) {
         (Grant::Link { kind, id, .. }, _) => {
-            format!("{} {}", kind.noun(), tables.linked(grant).map_or(id, |linked| &linked.name))
+            format!(
+                "{} {}",
+                kind.noun(),
+                tables.linked(grant).map_or(id, |linked| &linked.name)
+            )
         }
-        (_, template) => {
-            template.map(|(kind, name, _)| format!("{kind} {name}")).unwrap_or_default()
-        }
+        (_, template) => template
+            .map(|(kind, name, _)| format!("{kind} {name}"))
+            .unwrap_or_default(),
     };
     let grants = Vec::from_iter(row.grants().iter().map(grant)).join(", ");
-    with_title(if grants.is_empty() { "no permissions" } else { grants.trim_end() })
+    with_title(if grants.is_empty() {
+        "no permissions"
+    } else {
+        grants.trim_end()
+    })
 }

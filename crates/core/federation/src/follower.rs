@@ -68,7 +68,10 @@ impl CopyError {
     pub fn text(&self, rights: Option<&Rights>) -> String {
         match self {
             CopyError::OwnRows(ids) if !rights.is_some_and(|it| may_name(it, ids.iter())) => {
-                format!("the source datacenter lacks {} of the rows here: see the log", ids.len())
+                format!(
+                    "the source datacenter lacks {} of the rows here: see the log",
+                    ids.len()
+                )
             }
             error => error.to_string(),
         }
@@ -183,7 +186,15 @@ impl Follower {
             last_error: None,
         };
         let (basis, asked_after, awaited, idle_since, earlier) = (None, None, None, None, None);
-        Follower { scope, status, basis, asked_after, awaited, idle_since, earlier }
+        Follower {
+            scope,
+            status,
+            basis,
+            asked_after,
+            awaited,
+            idle_since,
+            earlier,
+        }
     }
 
     pub fn status(&self) -> &CopyStatus {
@@ -238,7 +249,12 @@ impl Follower {
             },
             |stream| stream.revision,
         );
-        Basis { revision, is_leader, has_begun: view.copies().has_begun(), token }
+        Basis {
+            revision,
+            is_leader,
+            has_begun: view.copies().has_begun(),
+            token,
+        }
     }
 
     fn ask(&mut self, site: Site<'_>) -> Result<FollowStep, CopyError> {
@@ -254,9 +270,12 @@ impl Follower {
             return self.ask_earlier(site);
         }
         // The leader is about to add it.
-        let Some(stream) = self.stream(site) else { return self.await_leader(site) };
+        let Some(stream) = self.stream(site) else {
+            return self.await_leader(site);
+        };
         let has_reached = |cursor: EpochIndex| {
-            self.awaited.is_some_and(|it| it.epoch == cursor.epoch && it.index <= cursor.index)
+            self.awaited
+                .is_some_and(|it| it.epoch == cursor.epoch && it.index <= cursor.index)
         };
         if let Some(cursor) = stream.cursor.filter(|cursor| has_reached(*cursor)) {
             self.succeed(site, cursor.index);
@@ -270,7 +289,11 @@ impl Follower {
         };
         self.asked_after = stream.cursor;
         let wait = stream.cursor.filter(|_| self.status.behind_since.is_none());
-        let query = CopyQuery { scope: self.scope.clone(), after: stream.cursor, detail };
+        let query = CopyQuery {
+            scope: self.scope.clone(),
+            after: stream.cursor,
+            detail,
+        };
         Ok(FollowStep::Ask(query, wait.map(|cursor| cursor.index)))
     }
 
@@ -294,7 +317,10 @@ impl Follower {
         }
         self.status.behind_since.get_or_insert(site.now);
         let position = answer.head.position;
-        if self.awaited.is_none_or(|awaited| awaited.epoch != position.epoch) {
+        if self
+            .awaited
+            .is_none_or(|awaited| awaited.epoch != position.epoch)
+        {
             self.awaited = Some(position);
         }
         if answer.is_only_position {
@@ -380,7 +406,9 @@ impl Follower {
             let token = site.view.copied_row(id);
             is_unrecorded || token.is_some_and(|it| standing.lineage.knows(id, it.version.created))
         });
-        let Some(id) = revoked else { return FollowStep::Pause(RETRY_PAUSE) };
+        let Some(id) = revoked else {
+            return FollowStep::Pause(RETRY_PAUSE);
+        };
         let mut parts = Parts::new(site, &self.scope);
         parts.add(vec![RowChange::Delete(id)], PartEnd::Apply);
         FollowStep::Store(parts.commands)
@@ -456,11 +484,20 @@ fn commands(
         is_followed && !seen.knows(&RowId::Key(target.key.clone()), *write)
     });
     let purges = purges.map(|(target, _)| Command::History(HistoryCommand::Purge(target.clone())));
-    let (purges, off) = (Vec::from_iter(purges), Limits { changes: 0, ..Limits::default() });
+    let (purges, off) = (
+        Vec::from_iter(purges),
+        Limits {
+            changes: 0,
+            ..Limits::default()
+        },
+    );
     let mut parts = Parts::new(site, scope);
     let is_due = |prefix: &&Key| is_followed && !site.view.is_history_off(&prefix.0);
     for prefix in answer.history_off.iter().filter(is_due) {
-        parts.commands.push(Command::History(HistoryCommand::Limit(prefix.clone(), Some(off))));
+        parts.commands.push(Command::History(HistoryCommand::Limit(
+            prefix.clone(),
+            Some(off),
+        )));
     }
     let (mut changes, progress) = plan.finish(&answer.head);
     if !purges.is_empty() {

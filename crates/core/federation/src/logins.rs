@@ -48,7 +48,9 @@ pub fn remaining_tokens(site: Site<'_>, method: &str) -> Option<RemainingTokens>
         let row = conflict.other.as_ref().map(|token| &token.row);
         matches!(row, Some(CopiedRow::Acl(row)) if row.method().eq_ignore_ascii_case(method))
     };
-    let count = awaited(copies).filter(|(_, conflict)| is_of_method(conflict)).count();
+    let count = awaited(copies)
+        .filter(|(_, conflict)| is_of_method(conflict))
+        .count();
     if count > 0 {
         return Some(RemainingTokens::AwaitingPrimary { count, primary });
     }
@@ -76,11 +78,16 @@ pub(crate) fn has_ended(copies: &CopyTables, token: &VersionedRow) -> bool {
 /// True if a conflict is about the token of a login that the primary must delete.
 pub(crate) fn awaits_primary(copies: &CopyTables, conflict: &Conflict) -> bool {
     conflict.kind == ConflictKind::OnlyThere
-        && conflict.other.as_ref().is_some_and(|token| has_ended(copies, token))
+        && conflict
+            .other
+            .as_ref()
+            .is_some_and(|token| has_ended(copies, token))
 }
 
 fn awaited(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Conflict)> {
-    copies.conflicts(&CopyScope::Access).filter(|(_, conflict)| awaits_primary(copies, conflict))
+    copies
+        .conflicts(&CopyScope::Access)
+        .filter(|(_, conflict)| awaits_primary(copies, conflict))
 }
 
 /// The tokens here that come from an auth method which the source has just deleted. `seen` is the
@@ -101,7 +108,9 @@ pub(crate) fn tokens_of_methods_deleted_there(
     }
     let mut tokens = BTreeSet::new();
     for token in site.view.copied_rows(&CopyScope::Access) {
-        let CopiedRow::Acl(row) = &token.row else { continue };
+        let CopiedRow::Acl(row) = &token.row else {
+            continue;
+        };
         let created = token.version.created;
         let is_from_source = created.epoch == UNKNOWN_EPOCH || answer.head.is_own(created);
         if is_from_source && deletions.contains(&RowId::acl(AclKind::Method, row.method())) {

@@ -27,7 +27,13 @@ impl Parts {
     pub fn new(site: Site<'_>, scope: &CopyScope) -> Parts {
         let stream = site.view.copies().streams().get(scope);
         let revision = stream.map(|stream| stream.revision).unwrap_or_default();
-        Parts { scope: scope.clone(), revision, plan: site.random, count: 0, commands: Vec::new() }
+        Parts {
+            scope: scope.clone(),
+            revision,
+            plan: site.random,
+            count: 0,
+            commands: Vec::new(),
+        }
     }
 
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
@@ -43,14 +49,33 @@ impl Parts {
             if is_full {
                 (rows, bytes) = (0, 0);
             }
-            self.push(batch, if is_full { PartEnd::Apply } else { PartEnd::Hold });
+            self.push(
+                batch,
+                if is_full {
+                    PartEnd::Apply
+                } else {
+                    PartEnd::Hold
+                },
+            );
         }
         self.push(Vec::new(), end);
     }
 
     fn push(&mut self, changes: Vec<RowChange>, end: PartEnd) {
-        let Parts { revision, plan, count: number, .. } = *self;
-        let part = PlanPart { scope: self.scope.clone(), revision, plan, number, changes, end };
+        let Parts {
+            revision,
+            plan,
+            count: number,
+            ..
+        } = *self;
+        let part = PlanPart {
+            scope: self.scope.clone(),
+            revision,
+            plan,
+            number,
+            changes,
+            end,
+        };
         self.commands.push(command(CopyCommand::Store(part)));
         self.count += 1;
     }

@@ -51,7 +51,11 @@ impl CopyPlan {
             seen_by_source: &answer.head.lineage,
             is_continued: !answer.is_complete,
         };
-        let was_owner = site.view.copies().written(scope).is_related_to(&answer.head.lineage);
+        let was_owner = site
+            .view
+            .copies()
+            .written(scope)
+            .is_related_to(&answer.head.lineage);
         let mut planner = Planner {
             site,
             comparison,
@@ -66,15 +70,21 @@ impl CopyPlan {
         plan.rename_displaced_rows(site);
         plan.rows.order_by_key(rank);
         let is_partial = *scope == CopyScope::Access && site.lacks_tokens();
-        let vouched = if is_partial { &CopyScope::Policies } else { scope };
+        let vouched = if is_partial {
+            &CopyScope::Policies
+        } else {
+            scope
+        };
         plan.learned = (kinship != Kinship::Foreign).then(|| answer.head.lineage.within(vouched));
         Ok(plan)
     }
 
     /// The conflicts come first, so that a plan that is cut short has named what it has replaced.
     pub fn finish(self, head: &SourceHead) -> (Vec<RowChange>, CopyProgress) {
-        let (begun, ended): (Vec<_>, Vec<_>) =
-            self.conflicts.into_iter().partition(|(_, conflict)| conflict.is_some());
+        let (begun, ended): (Vec<_>, Vec<_>) = self
+            .conflicts
+            .into_iter()
+            .partition(|(_, conflict)| conflict.is_some());
         let change = |(id, conflict)| RowChange::Conflict(id, conflict);
         let changes = begun.into_iter().map(change).chain(self.rows);
         let progress = CopyProgress {
@@ -82,7 +92,10 @@ impl CopyPlan {
             learned: self.learned,
             upstream: head.upstream.clone(),
         };
-        (changes.chain(ended.into_iter().map(change)).collect(), progress)
+        (
+            changes.chain(ended.into_iter().map(change)).collect(),
+            progress,
+        )
     }
 
     /// Leaves out the changes that would replace a version which the source never had. Only a
@@ -99,7 +112,9 @@ impl CopyPlan {
         let renamed = renamed.collect_set();
         let is_displaced = |id: RowId| is_replaced(&id) || renamed.contains(&id);
         let displaces_row = |row: &CopiedRow| {
-            let CopiedRow::Acl(row) = row else { return false };
+            let CopiedRow::Acl(row) = row else {
+                return false;
+            };
             let rival = site.view.acl().rival(row);
             rival.is_some_and(|rival| is_displaced(RowId::acl(rival.kind(), &rival.id)))
         };
@@ -119,14 +134,21 @@ impl CopyPlan {
     /// role that the copy keeps gets another name, so that its tokens lose no rule, and no deny.
     fn rename_displaced_rows(&mut self, site: Site<'_>) {
         let rivals = self.rows.iter().filter_map(|change| {
-            let RowChange::Put(CopiedRow::Acl(row), _) = change else { return None };
-            site.view.acl().rival(row).map(|rival| (RowId::acl(rival.kind(), &rival.id), rival))
+            let RowChange::Put(CopiedRow::Acl(row), _) = change else {
+                return None;
+            };
+            site.view
+                .acl()
+                .rival(row)
+                .map(|rival| (RowId::acl(rival.kind(), &rival.id), rival))
         });
         for (id, rival) in Vec::from_iter(rivals) {
             let stored = || site.view.copies().conflict(&id);
             let conflict = self.conflicts.get(&id).map_or_else(stored, Option::as_ref);
             let is_kept = conflict.is_some_and(|it| it.kind != ConflictKind::Replaced);
-            let Some(held) = site.view.copied_row(&id).filter(|_| is_kept) else { continue };
+            let Some(held) = site.view.copied_row(&id).filter(|_| is_kept) else {
+                continue;
+            };
             if rival.kind() == AclKind::Token {
                 self.conflicts.insert(id, None);
                 continue;
@@ -137,15 +159,22 @@ impl CopyPlan {
                 Some(RowChange::Confirm(_, version)) => version,
                 _ => held.version,
             };
-            self.rows.push(RowChange::Merge(with_kept_name(rival), version));
+            self.rows
+                .push(RowChange::Merge(with_kept_name(rival), version));
         }
     }
 }
 
 /// A policy or role whose name another one has.
 pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
-    let end = row.id.get(row.id.len().saturating_sub(8)..).unwrap_or_default();
-    CopiedRow::Acl(Arc::new(AclRow { name: kept_name(&row.name, end), ..row.clone() }))
+    let end = row
+        .id
+        .get(row.id.len().saturating_sub(8)..)
+        .unwrap_or_default();
+    CopiedRow::Acl(Arc::new(AclRow {
+        name: kept_name(&row.name, end),
+        ..row.clone()
+    }))
 }
 
 /// The source's deletions of intentions, without those that the copy has seen and made too.
@@ -155,12 +184,17 @@ fn deleted_intentions<'a>(
     answer: &'a SourceChanges,
 ) -> SortedSet<&'a IntentionId> {
     let copies = site.view.copies();
-    let rows = answer.rows.iter().filter(|_| !answer.deleted_intentions.is_empty());
+    let rows = answer
+        .rows
+        .iter()
+        .filter(|_| !answer.deleted_intentions.is_empty());
     let theirs = rows.map(|theirs| (theirs.row.id(), theirs)).collect_map();
     let due = answer.deleted_intentions.iter().filter(|(id, write)| {
         // An entry that was kept instead of another version may lack a write that its lineage has.
         let entry = RowId::Entry(id.entry.clone());
-        let named = copies.conflict(&entry).map(|it| it.other.as_ref().map(|other| other.version));
+        let named = copies
+            .conflict(&entry)
+            .map(|it| it.other.as_ref().map(|other| other.version));
         let version = theirs.get(&entry).map(|theirs| theirs.version);
         let is_other = named.is_some_and(|named| named != version);
         is_other || !seen.knows(&entry, *write) || !copies.has_deleted(id)
@@ -198,13 +232,19 @@ fn kinship(site: Site<'_>, scope: &CopyScope, source: &str, answer: &SourceChang
 
 /// True if a new cluster has been given all that the copy has, so that nothing can be lost.
 fn has_all_rows(site: Site<'_>, scope: &CopyScope, answer: &SourceChanges) -> bool {
-    let theirs = answer.rows.iter().map(|theirs| (theirs.row.id(), theirs)).collect_map();
+    let theirs = answer
+        .rows
+        .iter()
+        .map(|theirs| (theirs.row.id(), theirs))
+        .collect_map();
     let has_it = |own: &CopiedRow| {
         let is_same = |theirs: &CopiedRow| match with_secret(site, theirs) {
             Some(theirs) => own.has_content_of(&theirs),
             None => own.has_content_of(theirs),
         };
-        theirs.get(&own.id()).is_some_and(|theirs| is_same(&theirs.row))
+        theirs
+            .get(&own.id())
+            .is_some_and(|theirs| is_same(&theirs.row))
             || is_locked(own)
             || has_expired(site, own)
     };
@@ -221,13 +261,29 @@ fn pairs<'a>(
     let mut pairs = BTreeMap::new();
     if answer.is_complete {
         let own = site.view.copied_rows(scope).map(|own| own.row.id());
-        let named = site.view.copies().conflicts(scope).map(|(id, _)| id.clone());
+        let named = site
+            .view
+            .copies()
+            .conflicts(scope)
+            .map(|(id, _)| id.clone());
         pairs.extend(own.chain(named).map(|id| (id, AtSource::Absent)));
     }
-    let only_here = deleted_method_tokens.iter().filter(|id| site.view.copies().is_only_here(id));
+    let only_here = deleted_method_tokens
+        .iter()
+        .filter(|id| site.view.copies().is_only_here(id));
     pairs.extend(only_here.map(|id| (id.clone(), AtSource::Absent)));
-    pairs.extend(answer.deleted.iter().map(|(id, write)| (id.clone(), AtSource::Deleted(*write))));
-    pairs.extend(answer.rows.iter().map(|row| (row.row.id(), AtSource::Present(row))));
+    pairs.extend(
+        answer
+            .deleted
+            .iter()
+            .map(|(id, write)| (id.clone(), AtSource::Deleted(*write))),
+    );
+    pairs.extend(
+        answer
+            .rows
+            .iter()
+            .map(|row| (row.row.id(), AtSource::Present(row))),
+    );
     pairs.retain(|id, _| scope.has(id));
     pairs
 }
@@ -275,7 +331,11 @@ impl Planner<'_> {
         } else if !site.lacks_tokens() {
             return Err(CopyError::HiddenSecrets);
         } else if let Some(row) = with_secret(site, &theirs.row) {
-            self.decide(id, copy.as_ref(), AtSource::Present(&VersionedRow { row, ..*theirs }));
+            self.decide(
+                id,
+                copy.as_ref(),
+                AtSource::Present(&VersionedRow { row, ..*theirs }),
+            );
         } else {
             // Another token has taken the accessor. It is copied when somebody uses it.
             self.decide(id, copy.as_ref(), AtSource::Deleted(theirs.version.created));
@@ -289,29 +349,40 @@ impl Planner<'_> {
         let copies = self.site.view.copies();
         match source {
             AtSource::Present(theirs) => logins::has_ended(copies, theirs),
-            AtSource::Absent => {
-                copies.conflict(id).is_some_and(|named| logins::awaits_primary(copies, named))
-            }
+            AtSource::Absent => copies
+                .conflict(id)
+                .is_some_and(|named| logins::awaits_primary(copies, named)),
             AtSource::Deleted(_) => false,
         }
     }
 
     fn decide(&mut self, id: &RowId, copy: Option<&VersionedRow>, source: AtSource<'_>) {
-        let theirs = if let AtSource::Present(theirs) = source { Some(theirs) } else { None };
+        let theirs = if let AtSource::Present(theirs) = source {
+            Some(theirs)
+        } else {
+            None
+        };
         let named = self.site.view.copies().conflict(id);
         let named = named.filter(|conflict| conflict.kind != ConflictKind::Replaced);
         let verdict = match (copy, theirs) {
             (None, None) => Verdict::Follow,
             (Some(copy), Some(theirs)) if copy.row.has_content_of(&theirs.row) => {
                 if copy.version != theirs.version && self.comparison.kinship != Kinship::Foreign {
-                    self.plan.rows.push(RowChange::Confirm(id.clone(), theirs.version));
+                    self.plan
+                        .rows
+                        .push(RowChange::Confirm(id.clone(), theirs.version));
                 }
                 return self.set_conflict(id, None);
             }
             // A lock belongs to its datacenter. When it ends, the key is compared again.
             (Some(copy), _) if is_locked(&copy.row) => return self.set_conflict(id, None),
             _ if self.is_dispensable(id, copy, theirs) => Verdict::Follow,
-            _ => self.comparison.verdict(&RowPair { id, copy, source, named }),
+            _ => self.comparison.verdict(&RowPair {
+                id,
+                copy,
+                source,
+                named,
+            }),
         };
         match verdict {
             Verdict::Follow | Verdict::Overrule => {
@@ -354,7 +425,8 @@ impl Planner<'_> {
     ) -> bool {
         let (site, is_foreign) = (self.site, self.comparison.kinship == Kinship::Foreign);
         let has_secret = |row: &AclRow, secret: &str| {
-            row.token().is_some_and(|token| token.secret.expose() == secret)
+            row.token()
+                .is_some_and(|token| token.secret.expose() == secret)
         };
         let is_own = |copy: &VersionedRow| {
             let written = site.view.copies().written(&CopyScope::Access);
@@ -397,7 +469,10 @@ impl Planner<'_> {
             Some(theirs) => Some(RowChange::Put(theirs.row.clone(), theirs.version)),
             None => copy.map(|_| RowChange::Delete(id.clone())),
         });
-        let conflict = |row| Conflict { kind: ConflictKind::Replaced, other: Some(row) };
+        let conflict = |row| Conflict {
+            kind: ConflictKind::Replaced,
+            other: Some(row),
+        };
         self.set_conflict(id, replaced.map(conflict));
     }
 
@@ -414,7 +489,12 @@ impl Planner<'_> {
     /// the source's write, and must not pass for one that has replaced it.
     fn branch_off(&self, kept: &VersionedRow, theirs: Option<&VersionedRow>) -> RowVersion {
         let branch = kept.version.branch;
-        let Comparison { kinship, seen_by_copy, seen_by_source, .. } = &self.comparison;
+        let Comparison {
+            kinship,
+            seen_by_copy,
+            seen_by_source,
+            ..
+        } = &self.comparison;
         let skips_write = match theirs {
             Some(theirs) if theirs.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), theirs)
@@ -428,8 +508,15 @@ impl Planner<'_> {
                 branch == 0 || learns_writes
             }
         };
-        let branch = if skips_write { self.site.random.max(1) } else { branch };
-        RowVersion { branch, ..kept.version }
+        let branch = if skips_write {
+            self.site.random.max(1)
+        } else {
+            branch
+        };
+        RowVersion {
+            branch,
+            ..kept.version
+        }
     }
 
     fn name(&mut self, id: &RowId, has_copy: bool, theirs: Option<&VersionedRow>) {
@@ -456,15 +543,25 @@ pub(crate) fn has_expired(site: Site<'_>, row: &CopiedRow) -> bool {
 }
 
 pub(crate) fn has_hidden_secret(row: &CopiedRow) -> bool {
-    let CopiedRow::Acl(row) = row else { return false };
-    row.token().is_some_and(|token| token.secret.expose() == HIDDEN)
+    let CopiedRow::Acl(row) = row else {
+        return false;
+    };
+    row.token()
+        .is_some_and(|token| token.secret.expose() == HIDDEN)
 }
 
 /// A token whose secret is hidden, with the secret of its copy. None if the copy is another token.
 pub(crate) fn with_secret(site: Site<'_>, row: &CopiedRow) -> Option<CopiedRow> {
-    let CopiedRow::Acl(row) = Some(row).filter(|row| has_hidden_secret(row))? else { return None };
-    let (held, mut row) = (site.view.acl().get(AclKind::Token, &row.id)?, AclRow::clone(row));
-    let (Details::Token(token), Some(held)) = (&mut row.details, held.token()) else { return None };
+    let CopiedRow::Acl(row) = Some(row).filter(|row| has_hidden_secret(row))? else {
+        return None;
+    };
+    let (held, mut row) = (
+        site.view.acl().get(AclKind::Token, &row.id)?,
+        AclRow::clone(row),
+    );
+    let (Details::Token(token), Some(held)) = (&mut row.details, held.token()) else {
+        return None;
+    };
     if token.created_ms != held.created_ms && row.id != ANONYMOUS_ID {
         return None;
     }

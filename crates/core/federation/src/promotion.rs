@@ -51,14 +51,18 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
         let mut others = answered(peers).filter(|(_, standing)| standing.primary == previous);
         let user = others.find(|(_, standing)| standing.scopes.contains(&scope));
         if let Some((user, _)) = user.filter(|_| site.owned_scopes().all(|own| own != scope)) {
-            report.obstacles.push(format!("{user} uses {rows}, but {setting} is off in {name}"));
+            report.obstacles.push(format!(
+                "{user} uses {rows}, but {setting} is off in {name}"
+            ));
         }
     }
     if site.owned_scopes().any(|scope| !copies.has_learned(&scope)) {
         let has_copied = |scope| !rolling_upgrade::origins(site.view, &scope, previous).is_empty();
-        let is_of_upgrade =
-            site.owned_scopes().filter(|it| !copies.has_learned(it)).all(has_copied)
-                && !is_planned(site, peers);
+        let is_of_upgrade = site
+            .owned_scopes()
+            .filter(|it| !copies.has_learned(it))
+            .all(has_copied)
+            && !is_planned(site, peers);
         report.obstacles.push(match is_of_upgrade {
             true => format!(
                 "{name} has copied from {previous} only with a version before 0.5, so it cannot \
@@ -69,15 +73,19 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
     }
     for scope in site.owned_scopes() {
         let summary = differences::summary(site.view, &scope, true);
-        report.obstacles.extend(summary.map(|summary| match is_planned(site, peers) {
-            true => summary,
-            false => {
-                format!("{summary}. If {previous} is lost, use -force, which keeps these rows")
-            }
-        }));
+        report
+            .obstacles
+            .extend(summary.map(|summary| match is_planned(site, peers) {
+                true => summary,
+                false => {
+                    format!("{summary}. If {previous} is lost, use -force, which keeps these rows")
+                }
+            }));
     }
     if let Some(error) = copy_error.filter(|_| is_planned(site, peers)) {
-        report.obstacles.push(format!("{name} cannot copy from {previous}: {error}"));
+        report
+            .obstacles
+            .push(format!("{name} cannot copy from {previous}: {error}"));
         if error.is_about_token() && site.settings.has_acl {
             report.obstacles.push(format!(
                 "{previous} cannot copy with the token of {name}, so it needs its own \
@@ -86,19 +94,27 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
         }
     }
     if report.obstacles.is_empty() && is_planned(site, peers) && is_comparing(site) {
-        report.obstacles.push(format!("{name} is comparing its rows with {previous}: try again"));
+        report.obstacles.push(format!(
+            "{name} is comparing its rows with {previous}: try again"
+        ));
     }
     report
 }
 
 /// True while the site does not know in which rows it differs from its primary.
 pub fn is_comparing(site: Site<'_>) -> bool {
-    let mut streams = site.owned_scopes().filter_map(|it| site.view.copies().streams().get(&it));
+    let mut streams = site
+        .owned_scopes()
+        .filter_map(|it| site.view.copies().streams().get(&it));
     streams.any(|stream| stream.cursor.is_none())
 }
 
 pub(crate) fn lacks_tokens(site: Site<'_>) -> String {
-    let when = if site.lacks_tokens() { "is off" } else { "was off at its last copy" };
+    let when = if site.lacks_tokens() {
+        "is off"
+    } else {
+        "was off at its last copy"
+    };
     format!(
         "{} has only the tokens that were used there, because acl.enable_token_replication {when}",
         site.name()
@@ -119,7 +135,10 @@ pub fn is_planned(site: Site<'_>, peers: &[Peer]) -> bool {
 pub fn rivals(site: Site<'_>, peers: &[Peer]) -> Vec<String> {
     let related = answered(peers).filter(|(_, standing)| standing.is_related_to(site));
     let is_needed = !site.is_primary() && !is_planned(site, peers);
-    related.filter(|_| is_needed).map(|(name, _)| name.to_owned()).collect()
+    related
+        .filter(|_| is_needed)
+        .map(|(name, _)| name.to_owned())
+        .collect()
 }
 
 /// The read that fetches what a peer has and the site lacks.
@@ -127,8 +146,16 @@ pub fn query(site: Site<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
     let stream = site.view.copies().streams().get(scope);
     let stream = stream.filter(|it| it.settings.source == peer && !it.is_foreign);
     let after = stream.and_then(|stream| stream.cursor);
-    let detail = if after.is_some() { CopyDetail::Changes } else { CopyDetail::All };
-    CopyQuery { scope: scope.clone(), after, detail }
+    let detail = if after.is_some() {
+        CopyDetail::Changes
+    } else {
+        CopyDetail::All
+    };
+    CopyQuery {
+        scope: scope.clone(),
+        after,
+        detail,
+    }
 }
 
 /// Adds the changes that a peer has copied and the site has not.
@@ -156,7 +183,13 @@ pub fn compare(
             _ => continue,
         };
         let held = site.view.copied_row(&id).map(|held| held.row);
-        let sides = Sides { id: &id, state, source_name: peer, copy: held.as_ref(), source };
+        let sides = Sides {
+            id: &id,
+            state,
+            source_name: peer,
+            copy: held.as_ref(),
+            source,
+        };
         differences::add(&mut report.missing, site.view, rights, sides);
     }
     let obstacle = format!("{} lags behind {peer}: promote {peer} instead", site.name());
@@ -175,7 +208,10 @@ pub fn catch_up(
     (peer, query): (&str, &CopyQuery),
     answer: &SourceChanges,
 ) -> Result<Vec<Command>, CopyError> {
-    let (stream, wanted) = (site.view.copies().streams().get(&query.scope), answer.head.position);
+    let (stream, wanted) = (
+        site.view.copies().streams().get(&query.scope),
+        answer.head.position,
+    );
     let has_it = |cursor: EpochIndex| {
         // The stream may have passed an election of the peer since the query. A cursor that has not
         // moved proves nothing, because it may be in an epoch that a rollback has lost.
@@ -192,8 +228,18 @@ pub fn catch_up(
     // A primary has no conflicts, so the peer names these differences once it follows.
     plan.spare_own_rows(site);
     // The peer must keep a row that is not taken here, so the site does not claim to know it.
-    let learned = plan.learned.map(|it| if plan.skips_writes { Default::default() } else { it });
-    let progress = CopyProgress { cursor: None, learned, upstream: Vec::new() };
+    let learned = plan.learned.map(|it| {
+        if plan.skips_writes {
+            Default::default()
+        } else {
+            it
+        }
+    });
+    let progress = CopyProgress {
+        cursor: None,
+        learned,
+        upstream: Vec::new(),
+    };
     let mut parts = Parts::new(site, &query.scope);
     parts.add(plan.rows, PartEnd::Finish(progress));
     Ok(parts.commands)
@@ -210,9 +256,17 @@ pub fn claim(site: Site<'_>, peers: &[Peer]) -> Option<Claim> {
 /// promoted one first collects the last changes, unless it owns the rows already.
 pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
     let is_taking_over = claim.primary == site.name() && !site.is_primary();
-    let primary = if is_taking_over { site.primary().to_owned() } else { claim.primary.clone() };
-    let mut ownership =
-        Ownership { primary, claim: Some(claim.clone()), is_taking_over, ..site.ownership() };
+    let primary = if is_taking_over {
+        site.primary().to_owned()
+    } else {
+        claim.primary.clone()
+    };
+    let mut ownership = Ownership {
+        primary,
+        claim: Some(claim.clone()),
+        is_taking_over,
+        ..site.ownership()
+    };
     ownership.was_primary |= site.is_primary();
     // Its settings were made after this promotion.
     if site.claim().is_none() && claim.primary == ownership.configured {
@@ -225,5 +279,11 @@ pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
 pub fn take_over(site: Site<'_>, claim: Option<Claim>) -> Command {
     let (primary, earlier) = (site.name().to_owned(), site.ownership());
     let claim = claim.or(earlier.claim.clone());
-    site.arrange(Ownership { primary, claim, is_taking_over: false, was_primary: true, ..earlier })
+    site.arrange(Ownership {
+        primary,
+        claim,
+        is_taking_over: false,
+        was_primary: true,
+        ..earlier
+    })
 }

@@ -32,7 +32,9 @@ pub struct EarlierRows {
 
 /// True if an earlier version has copied these rows from a cluster with one of these marks.
 pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, origins: &[String]) -> bool {
-    self::origins(view, scope, source).iter().any(|mark| origins.contains(mark))
+    self::origins(view, scope, source)
+        .iter()
+        .any(|mark| origins.contains(mark))
 }
 
 /// The marks of the cluster from which an earlier version has copied these rows.
@@ -89,12 +91,23 @@ pub fn plan(
         CopyScope::Entries => entry_commands(site, changes),
         CopyScope::Keys(prefix) => {
             let key = origin_key(source, prefix);
-            let index = site.view.kv().get(&key).map_or(Index(0), |row| row.modify_index);
+            let index = site
+                .view
+                .kv()
+                .get(&key)
+                .map_or(Index(0), |row| row.modify_index);
             let record = answer.origins.first().filter(|_| !is_known).map(|origin| {
-                let set = KvSet { key, value: origin.clone().into(), flags: 0 };
+                let set = KvSet {
+                    key,
+                    value: origin.clone().into(),
+                    flags: 0,
+                };
                 Command::Kv(KvCommand::Cas(set, index))
             });
-            record.into_iter().chain(key_commands(site, prefix, changes)).collect()
+            record
+                .into_iter()
+                .chain(key_commands(site, prefix, changes))
+                .collect()
         }
     })
 }
@@ -104,7 +117,10 @@ fn changes(
     scope: &CopyScope,
     answer: &EarlierRows,
 ) -> Result<Vec<Change>, CopyError> {
-    let own = site.view.copied_rows(scope).map(|own| (own.row.id(), (Some(own.row), None)));
+    let own = site
+        .view
+        .copied_rows(scope)
+        .map(|own| (own.row.id(), (Some(own.row), None)));
     let mut pairs = own.collect_map();
     for row in answer.rows.iter().filter(|row| !has_expired(site, row)) {
         let (id, is_hidden) = (row.id(), has_hidden_secret(row));
@@ -118,10 +134,15 @@ fn changes(
         if is_hidden && !site.lacks_tokens() {
             return Err(CopyError::HiddenSecrets);
         }
-        pairs.entry(id).or_default().1 =
-            if is_hidden { with_secret(site, row) } else { Some(row.clone()) };
+        pairs.entry(id).or_default().1 = if is_hidden {
+            with_secret(site, row)
+        } else {
+            Some(row.clone())
+        };
     }
-    let changes = pairs.into_iter().map(|(id, (old, new))| Change { id, old, new });
+    let changes = pairs
+        .into_iter()
+        .map(|(id, (old, new))| Change { id, old, new });
     let differs = |Change { old, new, .. }: &Change| match (old, new) {
         _ if old.iter().chain(new).any(is_locked) => false,
         (Some(old), Some(new)) => !old.has_content_of(new),
@@ -144,11 +165,15 @@ fn is_own(change: &Change) -> bool {
 }
 
 fn access_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
-    let changes = changes.into_iter().filter_map(|change| match (change.id, change.new) {
-        (_, Some(CopiedRow::Acl(row))) => Some(CopyChange::Put(Box::new(AclRow::as_stored(&row)))),
-        (RowId::Acl(kind, id), _) => Some(CopyChange::Delete(kind, id)),
-        _ => None,
-    });
+    let changes = changes
+        .into_iter()
+        .filter_map(|change| match (change.id, change.new) {
+            (_, Some(CopiedRow::Acl(row))) => {
+                Some(CopyChange::Put(Box::new(AclRow::as_stored(&row))))
+            }
+            (RowId::Acl(kind, id), _) => Some(CopyChange::Delete(kind, id)),
+            _ => None,
+        });
     let mut changes = Vec::from_iter(changes);
     // The origin comes first, and a row after those that it links to.
     changes.order_by_key(|change| match change {
@@ -159,7 +184,10 @@ fn access_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
     if batches.is_empty() && !site.view.has_acl_copies() {
         batches.push(Vec::new());
     }
-    batches.into_iter().map(|batch| Command::Acl(AclCommand::Copy(batch))).collect()
+    batches
+        .into_iter()
+        .map(|batch| Command::Acl(AclCommand::Copy(batch)))
+        .collect()
 }
 
 /// Each command needs the index that the one before has left, so only the first is planned.
@@ -167,7 +195,10 @@ fn entry_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
     let changes = batches(changes.into_iter().map(|change| (change.id, change.new)));
     let command = |batch: Vec<(RowId, Option<CopiedRow>)>| {
         let checked_at = site.view.entries().indexes.all;
-        let mut command = EntryCommand { checked_at, ..EntryCommand::default() };
+        let mut command = EntryCommand {
+            checked_at,
+            ..EntryCommand::default()
+        };
         for change in batch {
             match change {
                 (_, Some(CopiedRow::Entry(row))) => command.put.push(Arc::unwrap_or_clone(row)),
@@ -188,7 +219,11 @@ fn key_commands(site: Site<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Comma
     let edits = changes.into_iter().filter_map(|change| {
         let (old, new) = (key_row(change.old), key_row(change.new));
         let expected = Some(old.as_ref().map_or(Index(0), |old| old.modify_index));
-        Some(Edit { is_delete: new.is_none(), row: new.or(old)?, expected })
+        Some(Edit {
+            is_delete: new.is_none(),
+            row: new.or(old)?,
+            expected,
+        })
     });
     let (mut pushes, mut bytes) = (Vec::<Vec<Edit>>::new(), 0);
     for edit in edits {
@@ -203,5 +238,9 @@ fn key_commands(site: Site<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Comma
         }
     }
     let commands = |edits| push::commands(site.random, prefix.clone(), edits, None);
-    pushes.into_iter().flat_map(commands).map(Command::Push).collect()
+    pushes
+        .into_iter()
+        .flat_map(commands)
+        .map(Command::Push)
+        .collect()
 }

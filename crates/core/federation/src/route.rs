@@ -32,9 +32,13 @@ pub fn route(
 ) -> Route {
     let refuse = |why: String| Route::Refuse(Outcome::Refused(Refusal::Invalid(why)));
     let Command::Acl(command) = command else {
-        let refusal = site.settings.key_sources.iter().find_map(|(prefix, source)| {
-            refuse_copied_keys(site.view.kv(), command, prefix, source, is_own)
-        });
+        let refusal = site
+            .settings
+            .key_sources
+            .iter()
+            .find_map(|(prefix, source)| {
+                refuse_copied_keys(site.view.kv(), command, prefix, source, is_own)
+            });
         return refusal.map_or(Route::Here, Route::Refuse);
     };
     match command {
@@ -75,7 +79,8 @@ pub fn may_send_on(from: &str, hops: usize, named: &str) -> bool {
 /// The outcome of a write that this datacenter applied before it gave the rows up. The new primary
 /// must not apply it again.
 pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
-    view.result_of(origin).filter(|it| !matches!(it, Outcome::Refused(Refusal::NotOwner(_))))
+    view.result_of(origin)
+        .filter(|it| !matches!(it, Outcome::Refused(Refusal::NotOwner(_))))
 }
 
 /// Where a write of configuration entries goes.
@@ -99,10 +104,19 @@ pub fn entry_route(
     let deleted = || {
         let write = Some(write).filter(|write| write.only_deletes())?;
         let command = write::plan(site.view.entries(), &Rights::All, site.name(), write).ok()??;
-        command.put.iter().map(|row| row.key()).chain(command.delete).next().map(RowId::Entry)
+        command
+            .put
+            .iter()
+            .map(|row| row.key())
+            .chain(command.delete)
+            .next()
+            .map(RowId::Entry)
     };
     let differs = |id: &RowId| {
-        site.view.copies().conflict(id).is_some_and(|it| it.kind == ConflictKind::Differs)
+        site.view
+            .copies()
+            .conflict(id)
+            .is_some_and(|it| it.kind == ConflictKind::Differs)
     };
     if site.is_primary() {
         return EntryRoute::Here;
@@ -119,10 +133,22 @@ pub fn entry_route(
 pub fn absent_deletion(write: &EntryWrite, planned: &EntryCommand) -> Option<Command> {
     match write {
         _ if !planned.put.is_empty() || !planned.delete.is_empty() => None,
-        EntryWrite::Delete { kind, name, cas: None } => {
+        EntryWrite::Delete {
+            kind,
+            name,
+            cas: None,
+        } => {
             let delete = vec![EntryKey::new(kind, name)];
-            Some(Command::Entries(EntryCommand { delete, ..planned.clone() }.into()))
+            Some(Command::Entries(
+                EntryCommand {
+                    delete,
+                    ..planned.clone()
+                }
+                .into(),
+            ))
         }
-        write => Some(command(CopyCommand::DeleteIntention(write.deleted_intention()?))),
+        write => Some(command(CopyCommand::DeleteIntention(
+            write.deleted_intention()?,
+        ))),
     }
 }

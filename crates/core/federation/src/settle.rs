@@ -91,7 +91,10 @@ pub fn choose(
     for (scope, stream) in copies.streams() {
         let is_unrelated = takes_unnamed && may_be_promoted_early(site.view, scope);
         for (id, conflict) in copies.conflicts(scope) {
-            let own = [label(site, id, conflict), kind_and_name(site.view, id, conflict).1];
+            let own = [
+                label(site, id, conflict),
+                kind_and_name(site.view, id, conflict).1,
+            ];
             let is_named = own.iter().any(|own| names.contains(own));
             if !is_for_all && !is_named {
                 continue;
@@ -133,17 +136,31 @@ pub fn choose(
 pub fn check_links(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
     let copies = site.view.copies();
     for (id, conflict) in conflicts(site, &CopyScope::Access, chosen) {
-        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else { continue };
+        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else {
+            continue;
+        };
         let (mut missing, mut next) = (BTreeSet::new(), row.grants().to_vec());
         while let Some(grant) = next.pop() {
-            let Grant::Link { kind, id: linked, .. } = &grant else { continue };
+            let Grant::Link {
+                kind, id: linked, ..
+            } = &grant
+            else {
+                continue;
+            };
             let linked = RowId::acl(*kind, linked);
-            let other = copies.conflict(&linked).filter(|it| it.kind != ConflictKind::Replaced);
+            let other = copies
+                .conflict(&linked)
+                .filter(|it| it.kind != ConflictKind::Replaced);
             if let Some(other) = other.filter(|_| !chosen.contains(&linked))
                 && missing.insert(label(site, &linked, other))
             {
                 next.extend(
-                    site.view.acl().linked(&grant).into_iter().flat_map(|it| it.grants()).cloned(),
+                    site.view
+                        .acl()
+                        .linked(&grant)
+                        .into_iter()
+                        .flat_map(|it| it.grants())
+                        .cloned(),
                 );
             }
         }
@@ -167,7 +184,11 @@ pub fn check_peer(
     (peer, head): (&str, &SourceHead),
 ) -> Result<(), SettleError> {
     let (copies, seen) = (site.view.copies(), site.view.copies().seen(scope));
-    let present = copies.streams().get(scope).and_then(|it| it.cursor).map(|it| it.epoch);
+    let present = copies
+        .streams()
+        .get(scope)
+        .and_then(|it| it.cursor)
+        .map(|it| it.epoch);
     let has_written = |era| {
         let mut rows = conflicts(site, scope, chosen).filter_map(|(id, it)| kept(site, id, it));
         rows.any(|row| row.version.changed.era() == era)
@@ -198,12 +219,20 @@ pub fn check_source(
         };
         // A restore adds to a token that is in use, and leaves its version.
         let is_same = conflict.kind != ConflictKind::Replaced
-            && conflict.other.as_ref().is_some_and(|other| other.version.changed == write);
+            && conflict
+                .other
+                .as_ref()
+                .is_some_and(|other| other.version.changed == write);
         !is_same && !head.is_own(write) && head.lineage.knows(id, write)
     };
-    conflicts(site, scope, chosen).find(is_superseded).map_or(Ok(()), |(id, conflict)| {
-        Err(SettleError::Superseded(source.to_owned(), label(site, id, conflict)))
-    })
+    conflicts(site, scope, chosen)
+        .find(is_superseded)
+        .map_or(Ok(()), |(id, conflict)| {
+            Err(SettleError::Superseded(
+                source.to_owned(),
+                label(site, id, conflict),
+            ))
+        })
 }
 
 /// Checks that the copy drops no policy or role of a row that it goes on to keep.
@@ -212,14 +241,24 @@ pub fn check_source(
 /// If it would.
 pub fn check_users(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
     let copies = site.view.copies();
-    for (id, conflict) in
-        copies.conflicts(&CopyScope::Access).filter(|(id, _)| !chosen.contains(id))
+    for (id, conflict) in copies
+        .conflicts(&CopyScope::Access)
+        .filter(|(id, _)| !chosen.contains(id))
     {
-        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else { continue };
+        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else {
+            continue;
+        };
         for grant in row.grants() {
-            let Grant::Link { kind, id: linked, .. } = grant else { continue };
+            let Grant::Link {
+                kind, id: linked, ..
+            } = grant
+            else {
+                continue;
+            };
             let linked = RowId::acl(*kind, linked);
-            let dropped = copies.conflict(&linked).filter(|_| chosen.contains(&linked));
+            let dropped = copies
+                .conflict(&linked)
+                .filter(|_| chosen.contains(&linked));
             if let Some(dropped) = dropped.filter(|it| it.kind == ConflictKind::OnlyHere) {
                 let user = label(site, id, conflict);
                 return Err(SettleError::InUse(label(site, &linked, dropped), user));
@@ -245,7 +284,10 @@ fn label(site: Site<'_>, id: &RowId, conflict: &Conflict) -> String {
 /// The writes for the source of a scope, with the operator's token, if the copy's rows are kept.
 pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -> Vec<Command> {
     let mut rows = Vec::from_iter(conflicts(site, scope, chosen).map(|(id, conflict)| {
-        (id.clone(), kept(site, id, conflict).map(|it| with_free_name(site, &it.row, chosen)))
+        (
+            id.clone(),
+            kept(site, id, conflict).map(|it| with_free_name(site, &it.row, chosen)),
+        )
     }));
     // A name must be free before it is taken, and the operator's own token must last to the end.
     rows.order_by_key(|(id, row)| match (id, row) {
@@ -254,17 +296,32 @@ pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -
         (_, Some(_)) => 1,
     });
     let adopt = |batch: Vec<(RowId, Option<CopiedRow>)>| {
-        let delete = batch.iter().filter(|(_, row)| row.is_none()).map(|(id, _)| id.clone());
-        let (delete, put) = (delete.collect(), batch.into_iter().filter_map(|(_, row)| row));
-        command(CopyCommand::Adopt { put: put.collect(), delete })
+        let delete = batch
+            .iter()
+            .filter(|(_, row)| row.is_none())
+            .map(|(id, _)| id.clone());
+        let (delete, put) = (
+            delete.collect(),
+            batch.into_iter().filter_map(|(_, row)| row),
+        );
+        command(CopyCommand::Adopt {
+            put: put.collect(),
+            delete,
+        })
     };
     batches(rows).into_iter().map(adopt).collect()
 }
 
 /// A policy or role that has lost its name returns under another, so that its tokens work again.
 fn with_free_name(site: Site<'_>, row: &CopiedRow, chosen: &BTreeSet<RowId>) -> CopiedRow {
-    let CopiedRow::Acl(lost) = row else { return row.clone() };
-    let rival = site.view.acl().rival(lost).filter(|_| lost.token().is_none());
+    let CopiedRow::Acl(lost) = row else {
+        return row.clone();
+    };
+    let rival = site
+        .view
+        .acl()
+        .rival(lost)
+        .filter(|_| lost.token().is_none());
     if rival.is_none_or(|rival| chosen.contains(&RowId::acl(rival.kind(), &rival.id))) {
         return row.clone();
     }
@@ -290,7 +347,9 @@ pub fn check_entries(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Set
     }
     adopted.into_iter().try_for_each(|(id, key)| {
         let checked = check_graph(&entries, site.primary(), &key.kind, &key.name);
-        checked.map(drop).map_err(|why| SettleError::Invalid(id.clone(), why.to_string()))
+        checked
+            .map(drop)
+            .map_err(|why| SettleError::Invalid(id.clone(), why.to_string()))
     })
 }
 
@@ -330,5 +389,8 @@ fn conflicts<'a>(
     scope: &'a CopyScope,
     chosen: &'a BTreeSet<RowId>,
 ) -> impl Iterator<Item = (&'a RowId, &'a Conflict)> {
-    site.view.copies().conflicts(scope).filter(|(id, _)| chosen.contains(id))
+    site.view
+        .copies()
+        .conflicts(scope)
+        .filter(|(id, _)| chosen.contains(id))
 }

@@ -47,7 +47,10 @@ impl<'a> Site<'a> {
     }
 
     pub fn primary(self) -> &'a str {
-        self.view.copies().ownership().map_or(&self.settings.primary, |it| &it.primary)
+        self.view
+            .copies()
+            .ownership()
+            .map_or(&self.settings.primary, |it| &it.primary)
     }
 
     pub fn is_primary(self) -> bool {
@@ -59,23 +62,33 @@ impl<'a> Site<'a> {
     }
 
     pub fn was_primary(self) -> bool {
-        self.view.copies().ownership().is_some_and(|it| it.was_primary)
+        self.view
+            .copies()
+            .ownership()
+            .is_some_and(|it| it.was_primary)
     }
 
     /// The token that copies. A former primary has none configured, and uses the one that the
     /// promotion names.
     pub fn token(self) -> Caller {
         let named = || {
-            let row = self.view.acl().get(AclKind::Token, self.claim()?.token.as_ref()?)?;
+            let row = self
+                .view
+                .acl()
+                .get(AclKind::Token, self.claim()?.token.as_ref()?)?;
             Some(Caller::Token(row.token()?.secret.clone()))
         };
-        self.settings.replication_token.or(&named().unwrap_or_default())
+        self.settings
+            .replication_token
+            .or(&named().unwrap_or_default())
     }
 
     /// True if it keeps only the tokens that were used here.
     pub fn lacks_tokens(self) -> bool {
         let stream = self.view.copies().streams().get(&CopyScope::Access);
-        stream.map_or(!self.settings.has_all_tokens, |stream| stream.settings.lacks_tokens)
+        stream.map_or(!self.settings.has_all_tokens, |stream| {
+            stream.settings.lacks_tokens
+        })
     }
 
     /// The same, or it has not copied the others since its setting changed.
@@ -104,7 +117,11 @@ impl<'a> Site<'a> {
         self.token().is_anonymous()
             && !self.view.has_acl_copies()
             && !self.was_primary()
-            && !self.view.copies().streams().contains_key(&CopyScope::Access)
+            && !self
+                .view
+                .copies()
+                .streams()
+                .contains_key(&CopyScope::Access)
     }
 
     /// The source of each scope that this server follows.
@@ -122,29 +139,41 @@ impl<'a> Site<'a> {
     /// What the primary owns.
     pub fn owned_scopes(self) -> impl Iterator<Item = CopyScope> + use<> {
         let access = self.settings.has_acl.then_some(CopyScope::Access);
-        access.into_iter().chain(self.settings.has_mesh.then_some(CopyScope::Entries))
+        access
+            .into_iter()
+            .chain(self.settings.has_mesh.then_some(CopyScope::Entries))
     }
 
     /// The ownership in the state, or that of a datacenter that has never followed another.
     pub fn ownership(self) -> Ownership {
-        self.view.copies().ownership().cloned().unwrap_or_else(|| Ownership {
-            primary: self.name().to_owned(),
-            configured: self.name().to_owned(),
-            configured_in: 0,
-            was_primary: false,
-            claim: None,
-            is_taking_over: false,
-        })
+        self.view
+            .copies()
+            .ownership()
+            .cloned()
+            .unwrap_or_else(|| Ownership {
+                primary: self.name().to_owned(),
+                configured: self.name().to_owned(),
+                configured_in: 0,
+                was_primary: false,
+                claim: None,
+                is_taking_over: false,
+            })
     }
 
     /// This ownership, with the streams that it and the settings call for.
     pub(crate) fn arrangement(self, ownership: Option<Ownership>) -> Arrangement {
-        let stream =
-            |source: &String, lacks_tokens| StreamSettings { source: source.clone(), lacks_tokens };
+        let stream = |source: &String, lacks_tokens| StreamSettings {
+            source: source.clone(),
+            lacks_tokens,
+        };
         let keys = self.settings.key_sources.iter();
         let keys = keys.map(|(prefix, it)| (CopyScope::Keys(prefix.clone()), stream(it, false)));
         let mut streams = keys.collect_map();
-        if let Some(Ownership { primary, was_primary, .. }) = &ownership
+        if let Some(Ownership {
+            primary,
+            was_primary,
+            ..
+        }) = &ownership
             && primary != self.name()
         {
             // A former primary has all tokens, and must not drop them.
@@ -156,7 +185,11 @@ impl<'a> Site<'a> {
                 }
             }
         }
-        Arrangement { checked_at: self.view.copies().arranged_at(), ownership, streams }
+        Arrangement {
+            checked_at: self.view.copies().arranged_at(),
+            ownership,
+            streams,
+        }
     }
 
     /// The command that stores this ownership and its streams.

@@ -57,7 +57,9 @@ impl Standing {
         };
         // Entries can be written while the mesh is off, and are not copied then.
         let has_entries = site.is_primary() && site.view.entries().count() > 0;
-        let scopes = site.owned_scopes().chain(has_entries.then_some(CopyScope::Entries));
+        let scopes = site
+            .owned_scopes()
+            .chain(has_entries.then_some(CopyScope::Entries));
         let mut scopes: Vec<_> = scopes.collect();
         scopes.order();
         scopes.dedup();
@@ -94,14 +96,19 @@ fn lineage(site: Site<'_>) -> Lineage {
 
 /// The peers that have answered.
 pub(crate) fn answered(peers: &[Peer]) -> impl Iterator<Item = (&str, &Standing)> {
-    peers.iter().filter_map(|peer| Some((peer.name.as_str(), peer.standing.as_ref().ok()?)))
+    peers
+        .iter()
+        .filter_map(|peer| Some((peer.name.as_str(), peer.standing.as_ref().ok()?)))
 }
 
 /// The newest promotion that concerns this datacenter, if it has not heard of it.
 pub fn newer_claim<'a>(site: Site<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, standing)| {
         // A configuration that was changed since then has overridden the promotion.
-        let claim = standing.claim.as_ref().filter(|claim| claim.primary == standing.primary)?;
+        let claim = standing
+            .claim
+            .as_ref()
+            .filter(|claim| claim.primary == standing.primary)?;
         let is_believed = || name == site.primary() || is_vouched_for(site, claim);
         (supersedes(site, claim) && is_believed()).then_some(claim)
     });
@@ -137,7 +144,11 @@ fn is_vouched_for(site: Site<'_>, claim: &Claim) -> bool {
 /// The promotion of a site. It supersedes all that the site and its peers know.
 pub(crate) fn new_claim(site: Site<'_>, peers: &[Peer]) -> Claim {
     let related = || answered(peers).filter(|(_, standing)| standing.is_related_to(site));
-    let claims = || site.claim().into_iter().chain(related().flat_map(|(_, it)| &it.claim));
+    let claims = || {
+        site.claim()
+            .into_iter()
+            .chain(related().flat_map(|(_, it)| &it.claim))
+    };
     let primaries = related().map(|(_, it)| &it.primary);
     let named = claims().flat_map(|claim| claim.former.iter().chain([&claim.primary]));
     let mut former = primaries.chain(named).cloned().collect_set();
@@ -145,7 +156,11 @@ pub(crate) fn new_claim(site: Site<'_>, peers: &[Peer]) -> Claim {
     former.remove(site.name());
     let own_token = site.view.acl().token(&site.token().expose().into());
     let mut claim = Claim {
-        term: claims().map(|claim| claim.term).max().unwrap_or_default().saturating_add(1),
+        term: claims()
+            .map(|claim| claim.term)
+            .max()
+            .unwrap_or_default()
+            .saturating_add(1),
         primary: site.name().to_owned(),
         former,
         token: own_token.map(|row| row.id.clone()),
@@ -158,7 +173,10 @@ pub(crate) fn new_claim(site: Site<'_>, peers: &[Peer]) -> Claim {
     }));
     readers.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
     let (token, secrets) = (site.token(), readers.into_iter().map(secret_of));
-    let secrets = [token.expose()].into_iter().chain(secrets).take(VOUCHERS_MAX);
+    let secrets = [token.expose()]
+        .into_iter()
+        .chain(secrets)
+        .take(VOUCHERS_MAX);
     claim.vouchers = secrets.map(|secret| claim.voucher(secret)).collect_set();
     claim
 }
@@ -179,7 +197,12 @@ pub(crate) fn allows(site: Site<'_>, token: &AclRow, need: Need<'_>) -> bool {
 /// Only the rules about access control are compiled, since a promotion visits every token.
 pub(crate) fn allows_in(site: Site<'_>, datacenter: &str, token: &AclRow, need: Need<'_>) -> bool {
     let mut policies = site.view.acl().rules_of(token, datacenter, false).policies;
-    policies.retain(|policy| policy.rules.iter().any(|rule| rule.resource == Resource::Acl));
+    policies.retain(|policy| {
+        policy
+            .rules
+            .iter()
+            .any(|rule| rule.resource == Resource::Acl)
+    });
     !policies.is_empty()
         && !token.has_expired(site.wall_ms)
         && Authorizer::new(&policies, false).allows(need)

@@ -29,16 +29,25 @@ pub fn is_needed(site: Site<'_>, caller: &Caller) -> bool {
 /// The next step, with the primary's answer about the caller's token.
 pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
     let copies = site.view.copies();
-    let Some(token) = answer.rows.first() else { return Lookup::Done };
+    let Some(token) = answer.rows.first() else {
+        return Lookup::Done;
+    };
     // Just after the start or an upgrade, the leader is about to add the stream.
     let Some(stream) = copies.streams().get(&CopyScope::Access) else {
-        return if site.is_primary() { Lookup::Done } else { Lookup::Wait };
+        return if site.is_primary() {
+            Lookup::Done
+        } else {
+            Lookup::Wait
+        };
     };
     let (id, position) = (token.row.id(), answer.head.position);
     if site.view.copied_row(&id).is_some() || copies.conflict(&id).is_some() || stream.is_foreign {
         return Lookup::Done;
     }
-    let Some(cursor) = stream.cursor.filter(|cursor| cursor.epoch == position.epoch) else {
+    let Some(cursor) = stream
+        .cursor
+        .filter(|cursor| cursor.epoch == position.epoch)
+    else {
         return Lookup::Wait;
     };
     let changed = token.version.changed;
@@ -51,7 +60,9 @@ pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
 }
 
 fn is_local_here(site: Site<'_>, id: &RowId) -> bool {
-    let RowId::Acl(kind, id) = id else { return false };
+    let RowId::Acl(kind, id) = id else {
+        return false;
+    };
     site.view.acl().get(*kind, id).is_some()
 }
 

@@ -70,7 +70,12 @@ pub(crate) struct Comparison<'a> {
 impl Comparison<'_> {
     /// For a row that is not the same on both sides.
     pub fn verdict(&self, pair: &RowPair<'_>) -> Verdict {
-        let RowPair { id, copy, source, named } = *pair;
+        let RowPair {
+            id,
+            copy,
+            source,
+            named,
+        } = *pair;
         let is_trusted = self.kinship == Kinship::Unrecorded && !self.copies.was_revoked(id);
         if named.is_none() && (self.is_continued || is_trusted) {
             return Verdict::Follow;
@@ -111,7 +116,11 @@ impl Comparison<'_> {
             Verdict::Merge(merged) => merged.as_ref(),
         };
         let rest = kept.and_then(|kept| self.without_deleted_there(kept, None));
-        if rest.as_ref() == kept { verdict } else { Verdict::Merge(rest) }
+        if rest.as_ref() == kept {
+            verdict
+        } else {
+            Verdict::Merge(rest)
+        }
     }
 
     /// An entry without the allows that the source has deleted, and has not written again.
@@ -121,7 +130,8 @@ impl Comparison<'_> {
         source: Option<&EntryRow>,
     ) -> Option<EntryRow> {
         merge::without_deleted(entry, source, &|caller, peer| {
-            self.deleted_intentions.contains(&intention_id(entry, caller, peer))
+            self.deleted_intentions
+                .contains(&intention_id(entry, caller, peer))
         })
     }
 
@@ -163,11 +173,17 @@ impl Comparison<'_> {
         };
         let rest = merged.and_then(|merged| self.without_deleted_there(merged, Some(source)));
         let rest = rest.and_then(|rest| merge::without_deleted(&rest, copy, &here));
-        if rest.as_ref() == merged { verdict } else { Verdict::Merge(rest) }
+        if rest.as_ref() == merged {
+            verdict
+        } else {
+            Verdict::Merge(rest)
+        }
     }
 
     fn for_whole_row(&self, pair: &RowPair<'_>, theirs: &VersionedRow) -> Verdict {
-        let RowPair { id, copy, named, .. } = *pair;
+        let RowPair {
+            id, copy, named, ..
+        } = *pair;
         if !self.is_new(id, theirs) {
             return Verdict::Keep;
         }
@@ -181,7 +197,10 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
         if let Some(source) = intentions(Some(theirs)) {
-            let versions = Versions { copy: intentions(copy), source: Some(source) };
+            let versions = Versions {
+                copy: intentions(copy),
+                source: Some(source),
+            };
             return Verdict::Merge(match named.filter(|_| is_trusted) {
                 Some(named) => merge::with_changes(versions, intentions(named.other.as_ref())),
                 None => merge::with_denies(versions),
@@ -206,7 +225,10 @@ impl Comparison<'_> {
         match intentions(pair.copy) {
             _ if !was_deleted => Verdict::Keep,
             Some(copy) if earlier.is_some() && self.kinship != Kinship::Foreign => {
-                let versions = Versions { copy: Some(copy), source: None };
+                let versions = Versions {
+                    copy: Some(copy),
+                    source: None,
+                };
                 Verdict::Merge(merge::with_changes(versions, intentions(earlier)))
             }
             Some(copy) => Verdict::Merge(merge::only_denies(copy)),
@@ -223,7 +245,10 @@ pub(crate) fn conflict(has_copy: bool, source: Option<&VersionedRow>) -> Conflic
         (true, Some(_)) => ConflictKind::Differs,
         (false, _) => ConflictKind::OnlyThere,
     };
-    Conflict { kind, other: source.cloned() }
+    Conflict {
+        kind,
+        other: source.cloned(),
+    }
 }
 
 /// True for a new name or description of a row whose permissions differ. It leaves those open.
@@ -232,9 +257,15 @@ fn only_relabels(named: &Conflict, theirs: &VersionedRow, copy: Option<&Versione
         CopiedRow::Acl(row) => Some(row),
         _ => None,
     });
-    let [Some(before), Some(after), Some(copy)] = rows else { return false };
+    let [Some(before), Some(after), Some(copy)] = rows else {
+        return false;
+    };
     let has_details_of = |other: &AclRow| {
-        AclRow { details: other.details.clone(), ..AclRow::clone(after) }.has_content_of(after)
+        AclRow {
+            details: other.details.clone(),
+            ..AclRow::clone(after)
+        }
+        .has_content_of(after)
     };
     !after.has_content_of(before) && has_details_of(before) && !has_details_of(copy)
 }
@@ -245,7 +276,11 @@ fn is_other_branch(copy: Option<&VersionedRow>, theirs: &VersionedRow) -> bool {
 }
 
 fn intention_id(entry: &EntryRow, caller: &str, peer: &str) -> IntentionId {
-    IntentionId { entry: entry.key(), caller: caller.to_owned(), peer: peer.to_owned() }
+    IntentionId {
+        entry: entry.key(),
+        caller: caller.to_owned(),
+        peer: peer.to_owned(),
+    }
 }
 
 fn intentions(row: Option<&VersionedRow>) -> Option<&EntryRow> {

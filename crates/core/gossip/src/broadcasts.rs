@@ -81,7 +81,9 @@ impl Broadcasts {
     /// Queues another message. If there are too many, drops one that was sent most.
     pub fn push_other(&mut self, topic: Topic, message: Vec<u8>) -> BroadcastId {
         if self.queue.len() - self.subjects.len() >= OTHERS_MAX {
-            let last = self.queue.last_where(|position| position.topic < Topic::OldLiveness);
+            let last = self
+                .queue
+                .last_where(|position| position.topic < Topic::OldLiveness);
             if let Some((&position, _)) = last {
                 self.remove(&position);
             }
@@ -92,7 +94,15 @@ impl Broadcasts {
     fn push(&mut self, topic: Topic, message: Vec<u8>, subject: Option<NodeName>) -> BroadcastId {
         self.last_id += 1;
         let (bytes, id) = (Reverse(message.len()), Reverse(self.last_id));
-        self.insert(Position { topic, sent: 0, bytes, id }, Broadcast { message, subject });
+        self.insert(
+            Position {
+                topic,
+                sent: 0,
+                bytes,
+                id,
+            },
+            Broadcast { message, subject },
+        );
         BroadcastId(self.last_id)
     }
 
@@ -117,19 +127,31 @@ impl Broadcasts {
                 from = Bound::Excluded(position);
             } else {
                 // Skip all that are too long and were sent as often.
-                let first = Position { bytes: Reverse(fits), id: Reverse(u64::MAX), ..position };
+                let first = Position {
+                    bytes: Reverse(fits),
+                    id: Reverse(u64::MAX),
+                    ..position
+                };
                 from = Bound::Included(first);
             }
         }
         let taken = taken.iter();
-        taken.filter_map(|at| self.count_send(at, sends_max(at.topic))).collect()
+        taken
+            .filter_map(|at| self.count_send(at, sends_max(at.topic)))
+            .collect()
     }
 
     fn count_send(&mut self, position: &Position, sends_max: u32) -> Option<Vec<u8>> {
         let broadcast = self.remove(position)?;
         let message = broadcast.message.clone();
         if position.sent + 1 < sends_max {
-            self.insert(Position { sent: position.sent + 1, ..*position }, broadcast);
+            self.insert(
+                Position {
+                    sent: position.sent + 1,
+                    ..*position
+                },
+                broadcast,
+            );
         }
         Some(message)
     }
@@ -195,7 +217,10 @@ mod tests {
         let mut broadcasts = Broadcasts::default();
         let old = broadcasts.push_liveness(Topic::Liveness, "a".into(), message("x", 10));
         let new = broadcasts.push_liveness(Topic::Liveness, "a".into(), message("y", 10));
-        assert_eq!((broadcasts.contains(old), broadcasts.contains(new)), (false, true));
+        assert_eq!(
+            (broadcasts.contains(old), broadcasts.contains(new)),
+            (false, true)
+        );
         assert_eq!(take(&mut broadcasts, 100), "y");
     }
 

@@ -126,7 +126,11 @@ impl Default for Timing {
 impl PoolConfig {
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         check_names(&self.name, &self.label)?;
-        if is_reachable(self.address) { Ok(()) } else { Err(ConfigError::Address(self.address)) }
+        if is_reachable(self.address) {
+            Ok(())
+        } else {
+            Err(ConfigError::Address(self.address))
+        }
     }
 }
 
@@ -138,7 +142,11 @@ pub fn check_names(name: &str, label: &str) -> Result<(), ConfigError> {
     if !is_name(name) {
         return Err(ConfigError::Name(name.to_owned()));
     }
-    if label.len() > LABEL_BYTES_MAX { Err(ConfigError::Label(label.len())) } else { Ok(()) }
+    if label.len() > LABEL_BYTES_MAX {
+        Err(ConfigError::Label(label.len()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether other nodes can send to an address.

@@ -73,7 +73,11 @@ pub(crate) fn spread_as(
         Message::Suspect(accusation) | Message::Dead(accusation) => accusation.node,
         _ => return None,
     };
-    Some(state.broadcasts.push_liveness(topic, NodeName::from(subject), message.encode()))
+    Some(
+        state
+            .broadcasts
+            .push_liveness(topic, NodeName::from(subject), message.encode()),
+    )
 }
 
 /// Queues a message of serf. One that fits into no packet is dropped.
@@ -87,7 +91,9 @@ pub(crate) fn spread_user(state: &mut State, topic: Topic, bytes: &[u8]) -> Opti
 pub(crate) fn schedule(state: &mut State) {
     let has_work = !state.broadcasts.is_empty() && state.nodes.len() > 0;
     if has_work && !state.timers.is_set(&Timer::Gossip) {
-        state.timers.set(Timer::Gossip, state.gossip_after.max(state.now));
+        state
+            .timers
+            .set(Timer::Gossip, state.gossip_after.max(state.now));
     }
 }
 
@@ -95,10 +101,17 @@ pub(crate) fn on_due(state: &mut State) {
     state.gossip_after = state.now + state.timing.gossip_interval;
     // Also a node that has failed, until it is forgotten.
     let is_wanted = |node: &Node| node.state != NodeState::Left;
-    for (name, address) in state.nodes.next_for_gossip(state.timing.gossip_nodes, is_wanted) {
+    for (name, address) in state
+        .nodes
+        .next_for_gossip(state.timing.gossip_nodes, is_wanted)
+    {
         // A node that another has removed gets only what it must contradict if it still runs. An
         // event has few repeats, and each one sent to a stopped node is wasted.
-        let last = if state.members.has_left(&name) { Topic::Intent } else { Topic::LAST };
+        let last = if state.members.has_left(&name) {
+            Topic::Intent
+        } else {
+            Topic::LAST
+        };
         send_news(state, address, last);
     }
 }
@@ -110,7 +123,13 @@ fn take_news(state: &mut State, free: usize, last: Topic) -> Vec<Vec<u8>> {
     let mult = state.timing.retransmit_mult;
     // In a small pool, once to each node.
     let sends_max = (mult * digits).max(others.min(2 * mult));
-    let sends_max = |topic| if topic == Topic::OldLiveness { mult } else { sends_max };
+    let sends_max = |topic| {
+        if topic == Topic::OldLiveness {
+            mult
+        } else {
+            sends_max
+        }
+    };
     state.broadcasts.take(free, last, sends_max)
 }
 

@@ -54,13 +54,20 @@ pub enum Effect {
 pub enum Notice {
     /// Two nodes answer to one name, which may be that of this one. Until the node at `address` has
     /// failed or left, the one at `other` is ignored.
-    NameConflict { name: NodeName, address: SocketAddr, other: SocketAddr },
+    NameConflict {
+        name: NodeName,
+        address: SocketAddr,
+        other: SocketAddr,
+    },
     /// Another node says that this one does not answer. This one contradicts.
     Accused { by: NodeName },
     /// This process did not run for so long.
     Paused(Duration),
     /// A node's address is not in the networks of a setting, so it is ignored.
-    NotAllowed { address: IpAddr, setting: &'static str },
+    NotAllowed {
+        address: IpAddr,
+        setting: &'static str,
+    },
     /// A packet or a request is not of this pool, or damaged.
     Refused { from: SocketAddr, error: WireError },
 }

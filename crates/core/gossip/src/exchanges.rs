@@ -33,8 +33,14 @@ pub(crate) fn join(state: &mut State, id: JoinId, mut addresses: Vec<SocketAddr>
     let failures = refused
         .map(|address| (address.to_string(), format!("it {not_in} of this agent")))
         .collect();
-    let result = JoinResult { reached: Vec::new(), failures };
-    let join = Join { waiting: addresses.len(), result };
+    let result = JoinResult {
+        reached: Vec::new(),
+        failures,
+    };
+    let join = Join {
+        waiting: addresses.len(),
+        result,
+    };
     state.exchanges.joins.insert(id, join);
     for address in addresses {
         push_pull(state, address, true, Purpose::Join(id, address));
@@ -45,7 +51,10 @@ pub(crate) fn join(state: &mut State, id: JoinId, mut addresses: Vec<SocketAddr>
 /// Compares the state with one random node.
 pub(crate) fn on_push_pull_due(state: &mut State) {
     state.start_timer(Timer::PushPull, push_pull_interval(state));
-    let partner = state.nodes.sample(1, &mut state.rng, |_, node| liveness::is_alive(node)).pop();
+    let partner = state
+        .nodes
+        .sample(1, &mut state.rng, |_, node| liveness::is_alive(node))
+        .pop();
     if let Some((_, address)) = partner {
         push_pull(state, address, false, Purpose::Compare);
     }
@@ -62,7 +71,12 @@ pub(crate) fn reconnect(state: &mut State, address: SocketAddr) {
 }
 
 pub(crate) fn ping(state: &mut State, to: SocketAddr, ping: &Ping<'_>) {
-    open(state, to, StreamMessage::Ping(*ping).encode(), Purpose::Probe);
+    open(
+        state,
+        to,
+        StreamMessage::Ping(*ping).encode(),
+        Purpose::Probe,
+    );
 }
 
 /// Reports a conflict if both addresses answer to the name. Usually only one does, because the
@@ -76,10 +90,14 @@ pub(crate) fn check_conflict(state: &mut State, conflict: Conflict) {
 }
 
 fn open_conflicts(state: &State) -> impl Iterator<Item = &Conflict> {
-    state.exchanges.open.values().filter_map(|purpose| match purpose {
-        Purpose::CheckConflict(conflict, _) => Some(conflict),
-        _ => None,
-    })
+    state
+        .exchanges
+        .open
+        .values()
+        .filter_map(|purpose| match purpose {
+            Purpose::CheckConflict(conflict, _) => Some(conflict),
+            _ => None,
+        })
 }
 
 fn ping_namesake(state: &mut State, to: SocketAddr, conflict: Conflict) {
@@ -91,8 +109,16 @@ fn ping_namesake(state: &mut State, to: SocketAddr, conflict: Conflict) {
 
 fn on_namesake_answer(state: &mut State, from: SocketAddr, conflict: Conflict) {
     if from == conflict.address || conflict.name == state.local.name {
-        let Conflict { name, address, other } = conflict;
-        state.notice(Notice::NameConflict { name, address, other });
+        let Conflict {
+            name,
+            address,
+            other,
+        } = conflict;
+        state.notice(Notice::NameConflict {
+            name,
+            address,
+            other,
+        });
     } else {
         ping_namesake(state, conflict.address, conflict);
     }
@@ -114,12 +140,19 @@ fn open(state: &mut State, to: SocketAddr, message: Vec<u8>, purpose: Purpose) {
         _ => state.timing.stream_timeout,
     };
     state.exchanges.open.insert(id, purpose);
-    state.effects.push(Effect::OpenStream { id, to, request, time_max });
+    state.effects.push(Effect::OpenStream {
+        id,
+        to,
+        request,
+        time_max,
+    });
 }
 
 /// An exchange has an answer, or failed for a reason.
 pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], String>) {
-    let Some(purpose) = state.exchanges.open.remove(&id) else { return };
+    let Some(purpose) = state.exchanges.open.remove(&id) else {
+        return;
+    };
     let mut partner = None;
     let result = reply.and_then(|bytes| {
         let message = state.envelope.open_stream(bytes, false);
@@ -184,8 +217,10 @@ pub(crate) fn on_request(state: &mut State, from: SocketAddr, request: &[u8]) ->
     let reply = answer(state, request).unwrap_or_else(|error| {
         state.notice(Notice::Refused { from, error });
         // A node of another pool learns nothing.
-        let needs_reason =
-            matches!(error, WireError::NoKey | WireError::NotEncrypted | WireError::OtherKey);
+        let needs_reason = matches!(
+            error,
+            WireError::NoKey | WireError::NotEncrypted | WireError::OtherKey
+        );
         needs_reason.then(|| StreamMessage::Error(&error.to_string()).encode())
     })?;
     let nonce = state.nonce();
@@ -197,7 +232,9 @@ fn answer(state: &mut State, request: &[u8]) -> Result<Option<Vec<u8>>, WireErro
     match StreamMessage::decode(&message)? {
         StreamMessage::PushPull(request) => {
             if let Some(address) = forbidden_address(state, &request) {
-                return Ok(Some(StreamMessage::Error(&not_allowed(state, address)).encode()));
+                return Ok(Some(
+                    StreamMessage::Error(&not_allowed(state, address)).encode(),
+                ));
             }
             if request.is_join
                 && let Err(reason) = check_tags(state, &request)
@@ -225,18 +262,37 @@ fn answer(state: &mut State, request: &[u8]) -> Result<Option<Vec<u8>>, WireErro
 /// All that this node knows, encoded. Of a pool that does not fit into a message, a part: each time
 /// another one.
 fn describe(state: &State, is_join: bool) -> Vec<u8> {
-    let own_state = if state.local.stage.is_over() { Liveness::Left } else { Liveness::Alive };
-    let own_node = NodeState { node: state.local.describe(), state: own_state };
+    let own_state = if state.local.stage.is_over() {
+        Liveness::Left
+    } else {
+        Liveness::Alive
+    };
+    let own_node = NodeState {
+        node: state.local.describe(),
+        state: own_state,
+    };
     let others = state.nodes.in_order();
-    let others = others.map(|(_, node)| NodeState { node: node.describe(), state: node.state });
+    let others = others.map(|(_, node)| NodeState {
+        node: node.describe(),
+        state: node.state,
+    });
     let mut free = NODES_BYTES_MAX;
     let fits = |node: &NodeState<'_>| {
         free = free.saturating_sub(NODE_BYTES + node.node.node.len() + node.node.meta.len());
         free > 0
     };
-    let nodes = [own_node].into_iter().chain(others).take_while(fits).collect();
+    let nodes = [own_node]
+        .into_iter()
+        .chain(others)
+        .take_while(fits)
+        .collect();
     let user_state = state.members.describe().encode();
-    StreamMessage::PushPull(PushPull { is_join, nodes, user_state: &user_state }).encode()
+    StreamMessage::PushPull(PushPull {
+        is_join,
+        nodes,
+        user_state: &user_state,
+    })
+    .encode()
 }
 
 /// The address of a node that is not allowed here, if the other node knows no one else: it may
@@ -269,25 +325,38 @@ enum JoinConflict {
     #[error("{name} has the same name as {known}, apart from case")]
     SameName { name: String, known: String },
     #[error("{name} has the same {tag} as {holder}")]
-    SameValue { name: String, tag: &'static str, holder: String },
+    SameValue {
+        name: String,
+        tag: &'static str,
+        holder: String,
+    },
 }
 
 /// Checks the rules for names and tags between the new nodes of another pool and this pool's nodes.
 /// A pool whose nodes already break them stays as it is.
 fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     let is_known = |name: &str| name == &*state.local.name || state.nodes.get(name).is_some();
-    let new = other.nodes.iter().filter(|node| is_present(node.state) && !is_known(node.node.node));
-    let new: Vec<(&str, Tags)> =
-        new.map(|node| (node.node.node, Tags::from_meta(node.node.meta))).collect();
+    let new = other
+        .nodes
+        .iter()
+        .filter(|node| is_present(node.state) && !is_known(node.node.node));
+    let new: Vec<(&str, Tags)> = new
+        .map(|node| (node.node.node, Tags::from_meta(node.node.meta)))
+        .collect();
     if new.is_empty() {
         return Ok(());
     }
     if let Some(tag) = state.tag_rules.same
         && let Some(own_value) = state.local.tags.get(tag)
     {
-        let value =
-            |tags: &Tags| tags.get(tag).filter(|value| *value != own_value).map(str::to_owned);
-        if let Some((name, value)) = new.iter().find_map(|(name, tags)| Some((name, value(tags)?)))
+        let value = |tags: &Tags| {
+            tags.get(tag)
+                .filter(|value| *value != own_value)
+                .map(str::to_owned)
+        };
+        if let Some((name, value)) = new
+            .iter()
+            .find_map(|(name, tags)| Some((name, value(tags)?)))
         {
             return Err(JoinConflict::OtherValue {
                 name: (*name).to_owned(),
@@ -300,22 +369,32 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     }
     let others = state.nodes.in_order().filter(|(_, node)| !node.is_gone());
     let others = others.map(|(name, node)| (name, &node.description.tags));
-    let known: Vec<(&NodeName, &Tags)> =
-        others.chain([(&state.local.name, &state.local.tags)]).collect();
+    let known: Vec<(&NodeName, &Tags)> = others
+        .chain([(&state.local.name, &state.local.tags)])
+        .collect();
     // Everything above the pool ignores the case of names.
-    let names: SortedMap<String, &NodeName> =
-        known.iter().map(|(name, _)| (name.to_lowercase(), *name)).collect();
-    if let Some((name, known)) =
-        new.iter().find_map(|(name, _)| Some((name, names.get(&name.to_lowercase())?)))
+    let names: SortedMap<String, &NodeName> = known
+        .iter()
+        .map(|(name, _)| (name.to_lowercase(), *name))
+        .collect();
+    if let Some((name, known)) = new
+        .iter()
+        .find_map(|(name, _)| Some((name, names.get(&name.to_lowercase())?)))
     {
-        return Err(JoinConflict::SameName { name: (*name).to_owned(), known: known.to_string() });
+        return Err(JoinConflict::SameName {
+            name: (*name).to_owned(),
+            known: known.to_string(),
+        });
     }
     if let Some(tag) = state.tag_rules.unique {
-        let known: SortedMap<&str, &NodeName> =
-            known.iter().filter_map(|(name, tags)| Some((tags.get(tag)?, *name))).collect();
+        let known: SortedMap<&str, &NodeName> = known
+            .iter()
+            .filter_map(|(name, tags)| Some((tags.get(tag)?, *name)))
+            .collect();
         let holder = |tags: &Tags| known.get(tags.get(tag)?);
-        if let Some((name, holder)) =
-            new.iter().find_map(|(name, tags)| Some((name, holder(tags)?)))
+        if let Some((name, holder)) = new
+            .iter()
+            .find_map(|(name, tags)| Some((name, holder(tags)?)))
         {
             return Err(JoinConflict::SameValue {
                 name: (*name).to_owned(),
@@ -331,7 +410,10 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
 /// the pool prefers the new address once the earlier one has failed. That may be another node,
 /// which is alive.
 fn pass_own_name(state: &mut State, reply: &PushPull<'_>) {
-    let namesake = reply.nodes.iter().find(|known| *known.node.node == *state.local.name);
+    let namesake = reply
+        .nodes
+        .iter()
+        .find(|known| *known.node.node == *state.local.name);
     let holder = namesake.filter(|namesake| {
         is_present(namesake.state) && namesake.node.address != state.local.address
     });
@@ -352,7 +434,10 @@ fn partner_of(state: &State, sent: &PushPull<'_>) -> Option<NodeName> {
     let is_own = |known: &NodeState<'_>| {
         (known.node.node, known.node.address) == (own_description.node, own_description.address)
     };
-    let first = sent.nodes.first().filter(|_| !sent.nodes.iter().all(is_own));
+    let first = sent
+        .nodes
+        .first()
+        .filter(|_| !sent.nodes.iter().all(is_own));
     // Each node of Tribune begins with itself.
     first.map(|known| known.node.node.into())
 }
@@ -365,8 +450,16 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
         bytes => SerfState::decode(bytes)?,
     };
     let own_name = state.local.name.clone();
-    for NodeState { node, state: liveness } in &other.nodes {
-        let accusation = |from| Accusation { incarnation: node.incarnation, node: node.node, from };
+    for NodeState {
+        node,
+        state: liveness,
+    } in &other.nodes
+    {
+        let accusation = |from| Accusation {
+            incarnation: node.incarnation,
+            node: node.node,
+            from,
+        };
         match liveness {
             Liveness::Alive => liveness::on_alive(state, node, topic),
             Liveness::Left => liveness::on_dead(state, &accusation(node.node)),

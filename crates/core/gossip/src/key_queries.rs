@@ -23,7 +23,12 @@ pub const RELAY_FACTOR_MAX: u8 = 5;
 /// Sends a request to this member, and to all others if encryption is enforced both ways.
 pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor: u8) {
     let time = state.members.queries.clock.now();
-    let asker = Asker { time, id, address: Some(state.local.address), relay_factor };
+    let asker = Asker {
+        time,
+        id,
+        address: Some(state.local.address),
+        relay_factor,
+    };
     if state.envelope.keyring.is_strict() {
         let bytes = request.encode(&asker, &state.local.name);
         // This marks our own query as seen.
@@ -35,7 +40,9 @@ pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor:
 
 /// Handles a query that is new to this member. False if it must not be passed on.
 pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
-    let Some(request) = KeyRequest::of(query) else { return true };
+    let Some(request) = KeyRequest::of(query) else {
+        return true;
+    };
     let is_passed_on = may_pass_on(&state.envelope.keyring, request.action);
     state.effects.push(Effect::KeyRequest(query.asker, request));
     is_passed_on
@@ -52,16 +59,25 @@ fn may_pass_on(keyring: &Keyring, action: KeyAction) -> bool {
 pub(crate) fn answer(state: &mut State, asker: Asker, answer: KeyAnswer) {
     let from = state.local.name.clone();
     if asker.address == Some(state.local.address) {
-        return state.effects.push(Effect::KeyAnswer { id: asker.id, from, answer });
+        return state.effects.push(Effect::KeyAnswer {
+            id: asker.id,
+            from,
+            answer,
+        });
     }
-    let Some(to) = asker.address.filter(|to| state.allows(to.ip())) else { return };
+    let Some(to) = asker.address.filter(|to| state.allows(to.ip())) else {
+        return;
+    };
     let bytes = answer.encode(&asker, &from);
     dissemination::send(state, to, &[Message::User(&bytes)]);
     let living = state.nodes.iter().filter(|(_, node)| !node.is_gone());
     let mut relays: Vec<SocketAddr> = living.map(|(_, node)| node.description.address).collect();
     relays.retain(|relay| *relay != to);
     relays.order_by_cached_key(|_| state.rng.next_u32());
-    for relay in relays.into_iter().take(asker.relay_factor.min(RELAY_FACTOR_MAX).into()) {
+    for relay in relays
+        .into_iter()
+        .take(asker.relay_factor.min(RELAY_FACTOR_MAX).into())
+    {
         dissemination::send(state, relay, &[Message::User(&relayed(to, &bytes))]);
     }
 }

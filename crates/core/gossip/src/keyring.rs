@@ -92,7 +92,11 @@ impl Default for Keyring {
 
 impl From<Option<GossipKey>> for Keyring {
     fn from(key: Option<GossipKey>) -> Keyring {
-        Keyring { keys: Vec::from_iter(key), verifies_incoming: true, verifies_outgoing: true }
+        Keyring {
+            keys: Vec::from_iter(key),
+            verifies_incoming: true,
+            verifies_outgoing: true,
+        }
     }
 }
 
@@ -103,8 +107,15 @@ mod tests {
 
     /// Each key is 16 times its number.
     fn after(keys: &[u8], action: KeyAction, key: u8) -> Result<Vec<u8>, KeyError> {
-        let keys = keys.iter().filter_map(|number| GossipKey::new(&[*number; 16])).collect();
-        let keys = Keyring { keys, ..Keyring::default() }.keys_after(action, &[key; 16])?;
+        let keys = keys
+            .iter()
+            .filter_map(|number| GossipKey::new(&[*number; 16]))
+            .collect();
+        let keys = Keyring {
+            keys,
+            ..Keyring::default()
+        }
+        .keys_after(action, &[key; 16])?;
         Ok(keys.iter().map(|key| key.bytes()[0]).collect())
     }
 
@@ -119,6 +130,9 @@ mod tests {
         assert_eq!(after(&[1, 2], Remove, 1), Err(KeyError::IsPrimary));
         assert_eq!(after(&[], List, 0), Err(KeyError::Empty));
         assert_eq!(after(&[], Install, 1), Err(KeyError::NothingToModify));
-        assert_eq!(after(&Vec::from_iter(1..=12), Install, 13), Err(KeyError::Full));
+        assert_eq!(
+            after(&Vec::from_iter(1..=12), Install, 13),
+            Err(KeyError::Full)
+        );
     }
 }

@@ -53,7 +53,14 @@ fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
     let own_description = state.local.describe();
     if alive.address != own_description.address {
         let (name, address) = (state.local.name.clone(), own_description.address);
-        exchanges::check_conflict(state, Conflict { name, address, other: alive.address });
+        exchanges::check_conflict(
+            state,
+            Conflict {
+                name,
+                address,
+                other: alive.address,
+            },
+        );
         return;
     }
     let is_newer =
@@ -69,7 +76,9 @@ fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
 fn on_claimed_name(state: &mut State, alive: &Alive<'_>) {
     let now = state.now;
     let message = Message::Alive(*alive).encode();
-    let Some(node) = state.nodes.get_mut(alive.node) else { return };
+    let Some(node) = state.nodes.get_mut(alive.node) else {
+        return;
+    };
     let is_known = node.claim.as_ref().is_some_and(|claim| claim.1 == message);
     let address = node.description.address;
     node.claim = Some(Box::new((now, message)));
@@ -80,7 +89,14 @@ fn on_claimed_name(state: &mut State, alive: &Alive<'_>) {
     state.nodes.probe_soon(alive.node);
     if !is_known {
         let name = alive.node.into();
-        exchanges::check_conflict(state, Conflict { name, address, other: alive.address });
+        exchanges::check_conflict(
+            state,
+            Conflict {
+                name,
+                address,
+                other: alive.address,
+            },
+        );
     }
 }
 
@@ -102,7 +118,9 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
         return false;
     }
     let nodes = state.nodes.present() + 1;
-    let Some(node) = state.nodes.get_mut(accusation.node) else { return false };
+    let Some(node) = state.nodes.get_mut(accusation.node) else {
+        return false;
+    };
     if is_later(node.incarnation, accusation.incarnation) || node.is_gone() {
         return false;
     }
@@ -118,7 +136,9 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
         }
         node.suspicion = Some(Box::new(suspicion));
         node.incarnation = accusation.incarnation;
-        state.nodes.set_state(accusation.node, NodeState::Suspect, state.now);
+        state
+            .nodes
+            .set_state(accusation.node, NodeState::Suspect, state.now);
     }
     schedule_end(state, accusation.node);
     if is_new {
@@ -130,7 +150,10 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
 
 /// Starts the timer for the last chances of a suspected node, unless it has them already.
 fn schedule_end(state: &mut State, name: &str) {
-    let suspicion = state.nodes.get(name).and_then(|node| node.suspicion.as_ref());
+    let suspicion = state
+        .nodes
+        .get(name)
+        .and_then(|node| node.suspicion.as_ref());
     if let Some(suspicion) = suspicion.filter(|suspicion| suspicion.last_chances == 0) {
         let last_chances = state.timing.probe_timeout * LAST_CHANCES;
         let witnesses = state.nodes.iter().filter(|(other, node)| {
@@ -150,17 +173,26 @@ fn schedule_other_ends(state: &mut State) {
     if !state.timers.has_suspicion() || alive.take(few.saturating_add(1)).count() > few {
         return;
     }
-    let suspected = state.nodes.iter().filter(|(_, node)| node.state == NodeState::Suspect);
+    let suspected = state
+        .nodes
+        .iter()
+        .filter(|(_, node)| node.state == NodeState::Suspect);
     let suspected: Vec<_> = suspected.map(|(name, _)| name.clone()).collect();
     suspected.iter().for_each(|name| schedule_end(state, name));
 }
 
 /// A suspected node did not answer in time.
 pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
-    let Some(node) = state.nodes.get_mut(name) else { return };
+    let Some(node) = state.nodes.get_mut(name) else {
+        return;
+    };
     let (incarnation, address) = (node.incarnation, node.description.address);
     let from = state.local.name.clone();
-    let accusation = Accusation { incarnation, node: name, from: &from };
+    let accusation = Accusation {
+        incarnation,
+        node: name,
+        from: &from,
+    };
     if let Some(suspicion) = &mut node.suspicion
         && suspicion.last_chances < LAST_CHANCES
     {
@@ -170,7 +202,10 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
         probes::warn(state, address, sequence, &accusation);
         return state.start_timer(Timer::Suspicion(name.into()), state.timing.probe_timeout);
     }
-    let is_confirmed = node.suspicion.as_ref().is_some_and(|suspicion| suspicion.has_other(&from));
+    let is_confirmed = node
+        .suspicion
+        .as_ref()
+        .is_some_and(|suspicion| suspicion.has_other(&from));
     on_dead(state, &accusation);
     if !is_confirmed && state.nodes.get(name).is_some_and(Node::is_gone) {
         // This node may be cut off itself. So the others hear only a suspicion: the accused node
@@ -187,7 +222,9 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     if *accusation.node == *state.local.name {
         return on_accused(state, accusation);
     }
-    let Some(node) = state.nodes.get_mut(accusation.node) else { return };
+    let Some(node) = state.nodes.get_mut(accusation.node) else {
+        return;
+    };
     if is_later(node.incarnation, accusation.incarnation) || node.is_gone() {
         return;
     }
@@ -196,14 +233,29 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
         // It may come from another node with this name that leaves, or be a copy of that. This one
         // gets the chance to contradict.
         let from = state.local.name.clone();
-        return on_suspect(state, &Accusation { from: &from, ..*accusation });
+        return on_suspect(
+            state,
+            &Accusation {
+                from: &from,
+                ..*accusation
+            },
+        );
     }
     node.incarnation = accusation.incarnation;
     node.suspicion = None;
-    let claim = node.claim.take().filter(|claim| state.now < claim.0 + CLAIM_AGE_MAX);
-    let ended = if has_left { NodeState::Left } else { NodeState::Dead };
+    let claim = node
+        .claim
+        .take()
+        .filter(|claim| state.now < claim.0 + CLAIM_AGE_MAX);
+    let ended = if has_left {
+        NodeState::Left
+    } else {
+        NodeState::Dead
+    };
     state.nodes.set_state(accusation.node, ended, state.now);
-    state.timers.clear(&Timer::Suspicion(accusation.node.into()));
+    state
+        .timers
+        .clear(&Timer::Suspicion(accusation.node.into()));
     schedule_other_ends(state);
     spread(state, &Message::Dead(*accusation));
     members::on_gone(state, accusation.node, has_left);
@@ -223,7 +275,9 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
         // Otherwise the claim is about an earlier process of this node.
         if *accusation.from != *state.local.name {
             state.change_awareness(1);
-            state.notice(Notice::Accused { by: accusation.from.into() });
+            state.notice(Notice::Accused {
+                by: accusation.from.into(),
+            });
         }
         refute(state, accusation.incarnation);
     } else {
@@ -257,7 +311,9 @@ pub(crate) fn next_incarnation(incarnation: u32) -> u32 {
 pub(crate) fn announce(state: &mut State) {
     let name = state.local.name.clone();
     let message = Message::Alive(state.local.describe()).encode();
-    state.broadcasts.push_liveness(Topic::Liveness, name, message);
+    state
+        .broadcasts
+        .push_liveness(Topic::Liveness, name, message);
 }
 
 /// Agents of memberlist crash if they get a node without versions, so those are not passed on.

@@ -71,7 +71,9 @@ impl LamportClock {
     /// If no member can be this far ahead. Such a time would end the order of all later ones.
     pub fn check(&self, time: LamportTime) -> Result<(), WireError> {
         let is_possible = time <= self.0.saturating_add(AHEAD_MAX);
-        is_possible.then_some(()).ok_or(WireError::Malformed("a time far in the future"))
+        is_possible
+            .then_some(())
+            .ok_or(WireError::Malformed("a time far in the future"))
     }
 
     /// The time for a new intent. It is odd to leave and even to join, so that of two intents about
@@ -107,7 +109,11 @@ impl PassedOn {
         let message = (time, hasher.finish());
         let is_recent = time.saturating_add(AGE_MAX) >= self.clock.now();
         let is_new = is_recent && self.known.insert(message);
-        let forgotten = if self.known.len() > KNOWN_MAX { self.known.pop_first() } else { None };
+        let forgotten = if self.known.len() > KNOWN_MAX {
+            self.known.pop_first()
+        } else {
+            None
+        };
         is_new && forgotten != Some(message)
     }
 }
@@ -115,7 +121,10 @@ impl PassedOn {
 impl Members {
     pub fn new(local: &Local) -> Self {
         let description = Arc::new(local.description());
-        let member = Member { description, status: MemberStatus::Alive };
+        let member = Member {
+            description,
+            status: MemberStatus::Alive,
+        };
         let mut listed = SortedMap::new();
         listed.insert(local.name.clone(), ListedMember::new(member, 0));
         let (ended, early_intents) = (SortedMap::new(), SortedMap::new());
@@ -123,7 +132,14 @@ impl Members {
         let (mut events, queries) = (PassedOn::default(), PassedOn::default());
         // As in Consul, the first event of a user has the time 2.
         events.clock.observe(1);
-        Self { listed, ended, early_intents, clock, events, queries }
+        Self {
+            listed,
+            ended,
+            early_intents,
+            clock,
+            events,
+            queries,
+        }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Member> {
@@ -131,7 +147,9 @@ impl Members {
     }
 
     pub fn has_left(&self, name: &str) -> bool {
-        self.listed.get(name).is_some_and(|listed| listed.member.status == MemberStatus::Left)
+        self.listed
+            .get(name)
+            .is_some_and(|listed| listed.member.status == MemberStatus::Left)
     }
 
     /// The state for a push/pull exchange, without the names that do not fit.
@@ -141,10 +159,18 @@ impl Members {
             free = free.saturating_sub(name.len() + NAME_BYTES);
             free > 0
         };
-        let times = self.listed.iter().map(|(name, listed)| (&**name, listed.status_time));
+        let times = self
+            .listed
+            .iter()
+            .map(|(name, listed)| (&**name, listed.status_time));
         let status_times = times.take_while(|(name, _)| fits(name)).collect();
-        let left = self.iter().filter(|member| member.status == MemberStatus::Left);
-        let left = left.map(|member| &*member.name).take_while(|name| fits(name)).collect();
+        let left = self
+            .iter()
+            .filter(|member| member.status == MemberStatus::Left);
+        let left = left
+            .map(|member| &*member.name)
+            .take_while(|name| fits(name))
+            .collect();
         SerfState {
             time: self.clock.now(),
             event_time: self.events.clock.now(),
@@ -172,29 +198,48 @@ impl Members {
 impl Members {
     /// Takes over all members that another node lists, except that one itself.
     pub fn copy(&mut self, other: &Members, other_name: &str) {
-        let listed = other.listed.iter().filter(|(name, _)| ***name != *other_name);
-        self.listed = listed.map(|(name, listed)| (name.clone(), listed.clone())).collect();
+        let listed = other
+            .listed
+            .iter()
+            .filter(|(name, _)| ***name != *other_name);
+        self.listed = listed
+            .map(|(name, listed)| (name.clone(), listed.clone()))
+            .collect();
     }
 }
 
 impl ListedMember {
     fn new(member: Member, status_time: LamportTime) -> Self {
-        Self { member, status_time, is_pruned: false, is_recalled: false }
+        Self {
+            member,
+            status_time,
+            is_pruned: false,
+            is_recalled: false,
+        }
     }
 }
 
 /// A node is alive, perhaps with new tags.
 pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
-    let Some(node) = state.nodes.get(name) else { return };
+    let Some(node) = state.nodes.get(name) else {
+        return;
+    };
     let (description, status) = (node.description.clone(), MemberStatus::Alive);
-    let mut member = Member { description, status };
+    let mut member = Member {
+        description,
+        status,
+    };
     let event = match state.members.listed.get_mut(name) {
         Some(listed) => {
             let has_ended = state.members.ended.remove(name).is_some();
             if !has_ended {
                 member.status = listed.member.status;
             }
-            let event = if has_ended { MemberEvent::Joined } else { MemberEvent::Updated };
+            let event = if has_ended {
+                MemberEvent::Joined
+            } else {
+                MemberEvent::Updated
+            };
             if !has_ended && listed.member == member {
                 return;
             }
@@ -209,7 +254,10 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
             }
             let time = intent.map_or(0, |intent| intent.time);
             make_room(state);
-            state.members.listed.insert(name.clone(), ListedMember::new(member.clone(), time));
+            state
+                .members
+                .listed
+                .insert(name.clone(), ListedMember::new(member.clone(), time));
             MemberEvent::Joined
         }
     };
@@ -221,28 +269,50 @@ pub(crate) fn recall(state: &mut State, description: NodeDescription) {
     let name = description.name.clone();
     if is_name(&name) && !state.members.listed.contains_key(&name) {
         make_room(state);
-        let member = Member { description: description.into(), status: MemberStatus::Failed };
+        let member = Member {
+            description: description.into(),
+            status: MemberStatus::Failed,
+        };
         state.members.ended.insert(name.clone(), state.now);
-        let listed = ListedMember { is_recalled: true, ..ListedMember::new(member.clone(), 0) };
+        let listed = ListedMember {
+            is_recalled: true,
+            ..ListedMember::new(member.clone(), 0)
+        };
         state.members.listed.insert(name, listed);
-        state.effects.push(Effect::Member(MemberEvent::Updated, member));
+        state
+            .effects
+            .push(Effect::Member(MemberEvent::Updated, member));
     }
 }
 
 /// Undoes [`recall`], unless the member has been alive since.
 pub(crate) fn forget(state: &mut State, name: &str) {
-    if state.members.listed.get(name).is_some_and(|listed| listed.is_recalled) {
+    if state
+        .members
+        .listed
+        .get(name)
+        .is_some_and(|listed| listed.is_recalled)
+    {
         remove(state, name);
     }
 }
 
 /// A node has failed or left.
 pub(crate) fn on_gone(state: &mut State, name: &str, has_left: bool) {
-    let Some(listed) = state.members.listed.get_mut(name) else { return };
+    let Some(listed) = state.members.listed.get_mut(name) else {
+        return;
+    };
     let has_left = has_left || listed.member.status == MemberStatus::Leaving;
     if !has_ended(&listed.member) {
-        let status = if has_left { MemberStatus::Left } else { MemberStatus::Failed };
-        state.members.ended.insert(listed.member.name.clone(), state.now);
+        let status = if has_left {
+            MemberStatus::Left
+        } else {
+            MemberStatus::Failed
+        };
+        state
+            .members
+            .ended
+            .insert(listed.member.name.clone(), state.now);
         set_status(state, name, status);
         remove_pruned(state, name);
     }
@@ -253,7 +323,11 @@ pub(crate) fn on_leave_intent(state: &mut State, intent: &LeaveIntent<'_>) -> bo
     let time = intent.time;
     state.members.clock.observe(time);
     let Some(listed) = state.members.listed.get_mut(intent.node) else {
-        let early = EarlyIntent { time, is_leaving: true, received_at: state.now };
+        let early = EarlyIntent {
+            time,
+            is_leaving: true,
+            received_at: state.now,
+        };
         return state.members.remember(intent.node, early);
     };
     if *intent.node == *state.local.name && state.local.stage.is_member() {
@@ -282,7 +356,11 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     let time = intent.time;
     state.members.clock.observe(time);
     let Some(listed) = state.members.listed.get_mut(intent.node) else {
-        let early = EarlyIntent { time, is_leaving: false, received_at: state.now };
+        let early = EarlyIntent {
+            time,
+            is_leaving: false,
+            received_at: state.now,
+        };
         return state.members.remember(intent.node, early);
     };
     if time <= listed.status_time {
@@ -308,7 +386,11 @@ pub(crate) fn spread_join_intent(state: &mut State) {
     if let Some(listed) = state.members.listed.get_mut(&name) {
         listed.status_time = time;
     }
-    spread_user(state, Topic::Intent, &JoinIntent { time, node: &name }.encode());
+    spread_user(
+        state,
+        Topic::Intent,
+        &JoinIntent { time, node: &name }.encode(),
+    );
 }
 
 /// Takes over what another member knows. Its intents count as if they had just arrived.
@@ -336,7 +418,14 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
             let time = time.saturating_add(2);
             // If a member that this node has never seen appears, it has returned.
             if state.members.listed.contains_key(node) {
-                on_leave_intent(state, &LeaveIntent { time, node, prune: false });
+                on_leave_intent(
+                    state,
+                    &LeaveIntent {
+                        time,
+                        node,
+                        prune: false,
+                    },
+                );
             }
         }
     }
@@ -345,20 +434,36 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
 
 /// Follows a change of this node's own tags or status.
 pub(crate) fn update_self(state: &mut State, status: MemberStatus) {
-    let Some(listed) = state.members.listed.get_mut(&state.local.name) else { return };
-    listed.member = Member { description: Arc::new(state.local.description()), status };
-    state.effects.push(Effect::Member(MemberEvent::Updated, listed.member.clone()));
+    let Some(listed) = state.members.listed.get_mut(&state.local.name) else {
+        return;
+    };
+    listed.member = Member {
+        description: Arc::new(state.local.description()),
+        status,
+    };
+    state
+        .effects
+        .push(Effect::Member(MemberEvent::Updated, listed.member.clone()));
 }
 
 /// Removes nodes and members that ended long ago, and old intents.
 pub(crate) fn on_reap_due(state: &mut State) {
     state.start_timer(Timer::Reap, REAP_INTERVAL);
     let now = state.now;
-    for name in state.nodes.forget_gone(now.saturating_sub(state.timing.gossip_to_the_dead)) {
+    for name in state
+        .nodes
+        .forget_gone(now.saturating_sub(state.timing.gossip_to_the_dead))
+    {
         state.broadcasts.forget(&name);
     }
-    state.members.early_intents.retain(|_, intent| now < intent.received_at + EARLY_INTENT_AGE_MAX);
-    let (failed_for, left_for) = (state.timing.reconnect_timeout, state.timing.tombstone_timeout);
+    state
+        .members
+        .early_intents
+        .retain(|_, intent| now < intent.received_at + EARLY_INTENT_AGE_MAX);
+    let (failed_for, left_for) = (
+        state.timing.reconnect_timeout,
+        state.timing.tombstone_timeout,
+    );
     reap(state, |member, ended_at| {
         let has_left = member.status == MemberStatus::Left;
         now >= ended_at + if has_left { left_for } else { failed_for }
@@ -379,7 +484,9 @@ fn make_room(state: &mut State) {
 fn reap(state: &mut State, is_over: impl Fn(&Member, Duration) -> bool) {
     let Members { listed, ended, .. } = &state.members;
     let over = ended.iter().filter(|(name, ended_at)| {
-        listed.get(*name).is_some_and(|listed| is_over(&listed.member, **ended_at))
+        listed
+            .get(*name)
+            .is_some_and(|listed| is_over(&listed.member, **ended_at))
     });
     let over: Vec<NodeName> = over.map(|(name, _)| name.clone()).collect();
     over.iter().for_each(|name| remove(state, name));
@@ -388,7 +495,9 @@ fn reap(state: &mut State, is_over: impl Fn(&Member, Duration) -> bool) {
 fn remove(state: &mut State, name: &str) {
     state.members.ended.remove(name);
     if let Some(listed) = state.members.listed.remove(name) {
-        state.effects.push(Effect::Member(MemberEvent::Reaped, listed.member));
+        state
+            .effects
+            .push(Effect::Member(MemberEvent::Reaped, listed.member));
     }
 }
 
@@ -396,9 +505,17 @@ fn remove(state: &mut State, name: &str) {
 pub(crate) fn schedule_reconnect(state: &mut State) {
     let since = state.now.saturating_sub(CUT_OFF_TIME_MAX);
     let is_cut_off = state.nodes.present() == 0
-        && state.members.ended.values().any(|ended_at| *ended_at >= since);
+        && state
+            .members
+            .ended
+            .values()
+            .any(|ended_at| *ended_at >= since);
     let interval = state.timing.reconnect_interval;
-    let after = if is_cut_off { interval.min(CUT_OFF_INTERVAL) } else { interval };
+    let after = if is_cut_off {
+        interval.min(CUT_OFF_INTERVAL)
+    } else {
+        interval
+    };
     state.start_timer(Timer::Reconnect, after);
 }
 
@@ -410,23 +527,33 @@ const RECONNECTS_PER_INTERVAL: usize = 4;
 pub(crate) fn on_reconnect_due(state: &mut State) -> Option<SocketAddr> {
     schedule_reconnect(state);
     let Members { listed, ended, .. } = &state.members;
-    let ended = ended.keys().filter_map(|name| Some(&listed.get(name)?.member));
-    let failed: Vec<_> = ended.filter(|member| member.status == MemberStatus::Failed).collect();
+    let ended = ended
+        .keys()
+        .filter_map(|name| Some(&listed.get(name)?.member));
+    let failed: Vec<_> = ended
+        .filter(|member| member.status == MemberStatus::Failed)
+        .collect();
     if below(&mut state.rng, state.nodes.present() + 1) >= RECONNECTS_PER_INTERVAL * failed.len() {
         return None;
     }
-    failed.get(below(&mut state.rng, failed.len())).map(|member| member.address)
+    failed
+        .get(below(&mut state.rng, failed.len()))
+        .map(|member| member.address)
 }
 
 fn set_status(state: &mut State, name: &str, status: MemberStatus) {
-    let Some(listed) = state.members.listed.get_mut(name) else { return };
+    let Some(listed) = state.members.listed.get_mut(name) else {
+        return;
+    };
     listed.member.status = status;
     let event = match status {
         MemberStatus::Failed => MemberEvent::Failed,
         MemberStatus::Left => MemberEvent::Left,
         MemberStatus::Alive | MemberStatus::Leaving => MemberEvent::Updated,
     };
-    state.effects.push(Effect::Member(event, listed.member.clone()));
+    state
+        .effects
+        .push(Effect::Member(event, listed.member.clone()));
 }
 
 fn remove_pruned(state: &mut State, name: &str) {

@@ -36,11 +36,19 @@ pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireErro
         {
             return Err(WireError::Malformed("the event is too long"));
         }
-        SerfMessage::Event(EventMessage { time, name, payload }) => {
+        SerfMessage::Event(EventMessage {
+            time,
+            name,
+            payload,
+        }) => {
             let is_new = state.members.events.is_new(time, bytes);
             if is_new {
                 let (name, payload) = (name.to_owned(), payload.to_vec());
-                state.effects.push(Effect::Event(UserEvent { time, name, payload }));
+                state.effects.push(Effect::Event(UserEvent {
+                    time,
+                    name,
+                    payload,
+                }));
             }
             is_new.then_some(Topic::PassedOn)
         }
@@ -67,7 +75,12 @@ pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireErro
 /// Sends an event to all other members. [`Effect::EventSent`] has its time.
 pub(crate) fn send_event(state: &mut State, name: &str, payload: &[u8]) {
     let time = state.members.events.clock.now();
-    let bytes = EventMessage { time, name, payload }.encode();
+    let bytes = EventMessage {
+        time,
+        name,
+        payload,
+    }
+    .encode();
     state.members.events.is_new(time, &bytes);
     dissemination::spread_user(state, Topic::PassedOn, &bytes);
     state.effects.push(Effect::EventSent(time));
@@ -76,7 +89,10 @@ pub(crate) fn send_event(state: &mut State, name: &str, payload: &[u8]) {
 /// Sends a response on, but only to a member: this node must not reach others for just anybody.
 fn relay(state: &mut State, to: SocketAddr, message: &[u8]) {
     if message.first() == Some(&QUERY_RESPONSE)
-        && state.nodes.iter().any(|(_, node)| node.description.address == to && !node.is_gone())
+        && state
+            .nodes
+            .iter()
+            .any(|(_, node)| node.description.address == to && !node.is_gone())
     {
         dissemination::send(state, to, &[Message::User(message)]);
     }

@@ -54,7 +54,12 @@ impl Node {
     }
 
     pub fn describe(&self) -> Alive<'_> {
-        let NodeDescription { name, address, tags, versions } = &*self.description;
+        let NodeDescription {
+            name,
+            address,
+            tags,
+            versions,
+        } = &*self.description;
         Alive {
             incarnation: self.incarnation,
             node: name,
@@ -95,7 +100,9 @@ impl Nodes {
     }
 
     pub fn set_state(&mut self, name: &str, state: State, now: Duration) {
-        let Some(node) = self.known.get_mut(name) else { return };
+        let Some(node) = self.known.get_mut(name) else {
+            return;
+        };
         node.state = state;
         if node.is_gone() {
             self.gone.insert(node.description.name.clone(), now);
@@ -108,7 +115,12 @@ impl Nodes {
     pub fn set_alive(&mut self, alive: &Alive<'_>, rng: &mut ChaCha12Rng) -> NodeName {
         let (name, tags) = (NodeName::from(alive.node), Tags::from_meta(alive.meta));
         let (address, versions) = (alive.address, alive.versions);
-        let description = NodeDescription { name, address, tags, versions };
+        let description = NodeDescription {
+            name,
+            address,
+            tags,
+            versions,
+        };
         let (incarnation, state) = (alive.incarnation, State::Alive);
         if let Some(node) = self.known.get_mut(alive.node) {
             if *node.description != description {
@@ -124,7 +136,13 @@ impl Nodes {
         self.order.push(name.clone());
         let last = self.order.len() - 1;
         self.order.swap(place, last);
-        let node = Node { description, incarnation, state, suspicion: None, claim: None };
+        let node = Node {
+            description,
+            incarnation,
+            state,
+            suspicion: None,
+            claim: None,
+        };
         self.known.insert(name.clone(), node);
         name
     }
@@ -132,7 +150,11 @@ impl Nodes {
     /// The next node to probe. Every other probe can be an urgent one, so that no claims of others
     /// keep this node from finding failures itself.
     pub fn next_to_probe(&mut self, rng: &mut ChaCha12Rng) -> Option<(NodeName, &Node)> {
-        let urgent = if self.was_urgent { None } else { self.next_urgent() };
+        let urgent = if self.was_urgent {
+            None
+        } else {
+            self.next_urgent()
+        };
         self.was_urgent = urgent.is_some();
         let name = urgent.or_else(|| self.next_in_order(rng))?;
         self.known.get(&name).map(|node| (name, node))
@@ -182,7 +204,9 @@ impl Nodes {
         let forgotten = self.gone.remove_if(|_, ended_at| *ended_at < before);
         let forgotten: Vec<_> = forgotten.map(|(name, _)| name).collect();
         if !forgotten.is_empty() {
-            forgotten.iter().for_each(|name| drop(self.known.remove(name)));
+            forgotten
+                .iter()
+                .for_each(|name| drop(self.known.remove(name)));
             let is_known = |name: &NodeName| self.known.contains_key(name);
             let probed = self.order.iter().take(self.next_probe);
             self.next_probe = probed.filter(|name| is_known(name)).count();
@@ -200,7 +224,10 @@ impl Nodes {
         let mut chosen = Vec::new();
         for _ in 0..self.order.len() {
             self.next_gossip = (self.next_gossip + 1) % self.order.len();
-            let node = self.order.get(self.next_gossip).and_then(|name| self.known.get(name));
+            let node = self
+                .order
+                .get(self.next_gossip)
+                .and_then(|name| self.known.get(name));
             if let Some(Node { description, .. }) = node.filter(|node| is_wanted(node)) {
                 chosen.push((description.name.clone(), description.address));
             }
@@ -224,8 +251,12 @@ impl Nodes {
             if sample.len() == count {
                 break;
             }
-            let Some(name) = self.order.get(below(rng, self.order.len())) else { break };
-            let Some(node) = self.known.get(name) else { continue };
+            let Some(name) = self.order.get(below(rng, self.order.len())) else {
+                break;
+            };
+            let Some(node) = self.known.get(name) else {
+                continue;
+            };
             if is_wanted(name, node) && sample.iter().all(|(other, _)| other != name) {
                 sample.push((name.clone(), node.description.address));
             }
@@ -239,7 +270,9 @@ impl Nodes {
     /// Takes over all nodes that another node knows, except this one itself.
     pub fn copy(&mut self, other: &Nodes, own_name: &str, rng: &mut ChaCha12Rng) {
         let known = other.known.iter().filter(|(name, _)| ***name != *own_name);
-        self.known = known.map(|(name, node)| (name.clone(), node.clone())).collect();
+        self.known = known
+            .map(|(name, node)| (name.clone(), node.clone()))
+            .collect();
         // Room for a few new nodes. Otherwise the first of them would double the space.
         self.order = Vec::with_capacity(self.known.len() + 256);
         self.order.extend(self.known.keys().cloned());

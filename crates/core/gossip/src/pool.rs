@@ -111,12 +111,20 @@ impl Pool {
         state.start_timer(Timer::Reconnect, state.timing.reconnect_interval);
         state.start_timer(Timer::Reap, state.timing.reconnect_interval);
         liveness::announce(&mut state);
-        Ok(Pool { state, paused: now, put_off: Duration::ZERO })
+        Ok(Pool {
+            state,
+            paused: now,
+            put_off: Duration::ZERO,
+        })
     }
 
     /// The time of the next [`Input::Tick`], unless another input comes first.
     pub fn next_deadline(&self) -> Duration {
-        self.state.timers.next().unwrap_or(Duration::MAX).saturating_add(self.paused)
+        self.state
+            .timers
+            .next()
+            .unwrap_or(Duration::MAX)
+            .saturating_add(self.paused)
     }
 
     /// All members in the order of their names, with this node and those that have ended.
@@ -132,7 +140,11 @@ impl Pool {
     /// The coordinate of this node, or the last one that another node has answered a probe with.
     pub fn coordinate(&self, node: &str) -> Option<Coordinate> {
         let coordinates = &self.state.probes.coordinates;
-        if *node == **self.name() { Some(coordinates.own) } else { coordinates.of(node).copied() }
+        if *node == **self.name() {
+            Some(coordinates.own)
+        } else {
+            coordinates.of(node).copied()
+        }
     }
 
     /// Handles an input that arrived at `now` and returns the effects. `now` never goes back.
@@ -156,8 +168,12 @@ impl Pool {
             Input::Leave => leave::begin(state),
             Input::ForceLeave { name, prune } => force_leave(state, &name, prune),
             Input::Recall(name, address, tags) => {
-                let description =
-                    NodeDescription { name, address, tags, ..state.local.description() };
+                let description = NodeDescription {
+                    name,
+                    address,
+                    tags,
+                    ..state.local.description()
+                };
                 members::recall(state, description);
             }
             Input::Forget(name) => members::forget(state, &name),
@@ -171,7 +187,11 @@ impl Pool {
             Input::Stopped(name) => urgent::report_stopped(state, &name),
             Input::SendEvent { name, payload } => messages::send_event(state, &name, &payload),
             Input::SetKeyring(keyring) => state.envelope.keyring = keyring,
-            Input::AskKeys { id, request, relay_factor } => {
+            Input::AskKeys {
+                id,
+                request,
+                relay_factor,
+            } => {
                 key_queries::ask(state, id, request, relay_factor);
             }
             Input::AnswerKeys(asker, answer) => key_queries::answer(state, asker, answer),
@@ -223,7 +243,10 @@ fn on_timer(state: &mut State, timer: Timer) {
         }
         Timer::Reap => {
             members::on_reap_due(state);
-            state.probes.coordinates.retain(|name| state.nodes.get(name).is_some());
+            state
+                .probes
+                .coordinates
+                .retain(|name| state.nodes.get(name).is_some());
         }
         // `leave::advance` sees that it is no longer set.
         Timer::Leave => {}
@@ -269,7 +292,11 @@ fn on_message(state: &mut State, from: SocketAddr, bytes: &[u8]) -> Result<(), W
 
 fn force_leave(state: &mut State, name: &str, prune: bool) {
     let time = state.members.clock.advance(true);
-    let intent = LeaveIntent { time, node: name, prune };
+    let intent = LeaveIntent {
+        time,
+        node: name,
+        prune,
+    };
     if members::on_leave_intent(state, &intent) {
         dissemination::spread_user(state, Topic::Intent, &intent.encode());
     }

@@ -19,7 +19,9 @@ pub(crate) fn on_due(state: &mut State) {
     if state.probes.current.is_some() {
         return;
     }
-    let Some((name, node)) = state.nodes.next_to_probe(&mut state.rng) else { return };
+    let Some((name, node)) = state.nodes.next_to_probe(&mut state.rng) else {
+        return;
+    };
     let (incarnation, address) = (node.incarnation, node.description.address);
     let is_suspect = node.state == NodeState::Suspect;
     let sequence = state.probes.next_sequence();
@@ -37,7 +39,16 @@ pub(crate) fn on_due(state: &mut State) {
     });
     let from = state.local.name.clone();
     if is_suspect {
-        warn(state, address, sequence, &Accusation { incarnation, node: &name, from: &from });
+        warn(
+            state,
+            address,
+            sequence,
+            &Accusation {
+                incarnation,
+                node: &name,
+                from: &from,
+            },
+        );
     } else {
         let ping = ping(state, sequence, &name, &from);
         send(state, address, &[Message::Ping(ping)]);
@@ -50,23 +61,38 @@ pub(crate) fn on_due(state: &mut State) {
 /// Pings a suspected node and says so: its answer contradicts the suspicion.
 pub(crate) fn warn(state: &mut State, to: SocketAddr, sequence: u32, accusation: &Accusation<'_>) {
     let ping = ping(state, sequence, accusation.node, accusation.from);
-    send(state, to, &[Message::Ping(ping), Message::Suspect(*accusation)]);
+    send(
+        state,
+        to,
+        &[Message::Ping(ping), Message::Suspect(*accusation)],
+    );
 }
 
 /// The node has not answered: asks others to probe it, and tries TCP.
 pub(crate) fn on_timeout(state: &mut State) {
-    let Some(probe) = &state.probes.current else { return };
+    let Some(probe) = &state.probes.current else {
+        return;
+    };
     let (sequence, target, node) = (probe.sequence, probe.address, probe.node.clone());
     let is_helper = |name: &NodeName, other: &_| *name != node && liveness::is_alive(other);
-    let helpers = state.nodes.sample(state.timing.indirect_probes, &mut state.rng, is_helper);
+    let helpers = state
+        .nodes
+        .sample(state.timing.indirect_probes, &mut state.rng, is_helper);
     let from = state.local.name.clone();
     let mut nacks_expected = 0;
     for (helper, address) in &helpers {
-        let protocol = state.nodes.get(helper).map_or(0, |node| node.description.versions[1]);
+        let protocol = state
+            .nodes
+            .get(helper)
+            .map_or(0, |node| node.description.versions[1]);
         let wants_nack = protocol >= NACK_PROTOCOL;
         nacks_expected += i32::from(wants_nack);
         let ping = ping(state, sequence, &node, &from);
-        let request = Message::IndirectPing(IndirectPing { ping, target, wants_nack });
+        let request = Message::IndirectPing(IndirectPing {
+            ping,
+            target,
+            wants_nack,
+        });
         send(state, *address, &[request]);
     }
     if let Some(probe) = &mut state.probes.current {
@@ -77,7 +103,9 @@ pub(crate) fn on_timeout(state: &mut State) {
 
 /// The time of the probe is over.
 pub(crate) fn on_end(state: &mut State) {
-    let Some(probe) = state.probes.current.take() else { return };
+    let Some(probe) = state.probes.current.take() else {
+        return;
+    };
     if probe.has_stream_answer {
         state.change_awareness(-1);
         return;
@@ -87,23 +115,38 @@ pub(crate) fn on_end(state: &mut State) {
     let is_helped = probe.nacks_expected > 0 && probe.nacks >= probe.nacks_expected;
     state.change_awareness(if is_helped { 0 } else { 1 });
     let from = state.local.name.clone();
-    let accusation = Accusation { incarnation: probe.incarnation, node: &probe.node, from: &from };
+    let accusation = Accusation {
+        incarnation: probe.incarnation,
+        node: &probe.node,
+        from: &from,
+    };
     liveness::suspect(state, &accusation);
 }
 
 pub(crate) fn on_ack(state: &mut State, sequence: u32, payload: &[u8]) {
-    if let Some(probe) = state.probes.current.take_if(|probe| probe.sequence == sequence) {
+    if let Some(probe) = state
+        .probes
+        .current
+        .take_if(|probe| probe.sequence == sequence)
+    {
         // An answer that a helper has passed on has none.
         if let Ok(coordinate) = Coordinate::decode(payload) {
             let round_trip = state.now.saturating_sub(probe.sent_at);
-            state.probes.coordinates.measure(probe.node, coordinate, round_trip);
+            state
+                .probes
+                .coordinates
+                .measure(probe.node, coordinate, round_trip);
         }
         state.timers.clear(&Timer::ProbeTimeout);
         state.timers.clear(&Timer::ProbeEnd);
         state.change_awareness(-1);
     } else if let Some(forwarded) = state.probes.forwarded.remove(&sequence) {
         state.timers.clear(&Timer::ForwardedProbe(sequence));
-        send(state, forwarded.requester, &[Message::Ack(forwarded.sequence, &[])]);
+        send(
+            state,
+            forwarded.requester,
+            &[Message::Ack(forwarded.sequence, &[])],
+        );
     }
 }
 
@@ -128,10 +171,18 @@ pub(crate) fn on_ping(state: &mut State, from: SocketAddr, ping: &Ping<'_>) {
     let coordinate = state.probes.coordinates.own.encode();
     let mut answer = vec![Message::Ack(ping.sequence, &coordinate)];
     let (node, own_name) = (ping.source_node, state.local.name.clone());
-    if let Some(known) = state.nodes.get(node).filter(|known| known.state == NodeState::Dead) {
+    if let Some(known) = state
+        .nodes
+        .get(node)
+        .filter(|known| known.state == NodeState::Dead)
+    {
         // It was cut off, and does not know that others take it for failed.
         let incarnation = known.incarnation;
-        answer.push(Message::Suspect(Accusation { incarnation, node, from: &own_name }));
+        answer.push(Message::Suspect(Accusation {
+            incarnation,
+            node,
+            from: &own_name,
+        }));
     }
     send(state, ping.source.unwrap_or(from), &answer);
 }
@@ -147,7 +198,11 @@ pub(crate) fn on_indirect_ping(state: &mut State, from: SocketAddr, request: &In
     }
     let requester = request.ping.source.unwrap_or(from);
     let (their_sequence, wants_nack) = (request.ping.sequence, request.wants_nack);
-    let forwarded = ForwardedProbe { requester, sequence: their_sequence, wants_nack };
+    let forwarded = ForwardedProbe {
+        requester,
+        sequence: their_sequence,
+        wants_nack,
+    };
     let sequence = state.probes.next_sequence();
     state.probes.forwarded.insert(sequence, forwarded);
     state.start_timer(Timer::ForwardedProbe(sequence), state.timing.probe_timeout);
@@ -159,12 +214,21 @@ pub(crate) fn on_indirect_ping(state: &mut State, from: SocketAddr, request: &In
 pub(crate) fn on_forwarded_timeout(state: &mut State, sequence: u32) {
     let forwarded = state.probes.forwarded.remove(&sequence);
     if let Some(forwarded) = forwarded.filter(|forwarded| forwarded.wants_nack) {
-        send(state, forwarded.requester, &[Message::Nack(forwarded.sequence)]);
+        send(
+            state,
+            forwarded.requester,
+            &[Message::Nack(forwarded.sequence)],
+        );
     }
 }
 
 pub(crate) fn ping<'a>(state: &State, sequence: u32, node: &'a str, from: &'a str) -> Ping<'a> {
-    Ping { sequence, node, source: Some(state.local.address), source_node: from }
+    Ping {
+        sequence,
+        node,
+        source: Some(state.local.address),
+        source_node: from,
+    }
 }
 
 /// The first version of memberlist's protocol that has nacks.

@@ -106,7 +106,10 @@ impl State {
     /// Whether a node with this address may take part. A notice names one that may not.
     pub fn allows(&mut self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        let AllowedNetworks { networks: allowed, setting } = &self.allowed_networks;
+        let AllowedNetworks {
+            networks: allowed,
+            setting,
+        } = &self.allowed_networks;
         let setting = *setting;
         let is_allowed =
             allowed.is_empty() || allowed.iter().any(|network| network.contains(&address));
@@ -132,7 +135,12 @@ impl State {
 impl Local {
     pub fn description(&self) -> NodeDescription {
         let (name, tags) = (self.name.clone(), self.tags.clone());
-        NodeDescription { name, address: self.address, tags, versions: VERSIONS }
+        NodeDescription {
+            name,
+            address: self.address,
+            tags,
+            versions: VERSIONS,
+        }
     }
 
     pub fn describe(&self) -> Alive<'_> {

@@ -30,7 +30,14 @@ impl Suspicion {
         let min = timing.probe_interval.mul_f64(scale(nodes)) * timing.suspicion_mult;
         let max = min * timing.suspicion_max_mult;
         let accusers = vec![from.into()];
-        Self { started_at: now, accusers, confirmations_max, min, max, last_chances: 0 }
+        Self {
+            started_at: now,
+            accusers,
+            confirmations_max,
+            min,
+            max,
+            last_chances: 0,
+        }
     }
 
     /// Counts an accuser. True if it is a new one and shortens the time.
@@ -78,7 +85,9 @@ impl Suspicion {
 /// The logarithm to base 32 of the size of a pool, at least 1: news takes longer in a larger one.
 /// memberlist has base 10. Here less is enough, since each node tries a suspected one itself.
 fn scale(nodes: usize) -> f64 {
-    f64::from(u32::try_from(nodes).unwrap_or(u32::MAX)).log(32.0).max(1.0)
+    f64::from(u32::try_from(nodes).unwrap_or(u32::MAX))
+        .log(32.0)
+        .max(1.0)
 }
 
 #[cfg(test)]
@@ -106,7 +115,10 @@ mod tests {
 
     #[test]
     fn nobody_waits_for_witnesses_that_do_not_exist() {
-        let timing = Timing { suspicion_mult: 4, ..Timing::default() };
+        let timing = Timing {
+            suspicion_mult: 4,
+            ..Timing::default()
+        };
         let mut suspicion = Suspicion::new(Duration::ZERO, "a", 3, &timing);
         let shortest = timing.probe_interval * timing.suspicion_mult;
         assert_eq!(suspicion.deadline(0), shortest);

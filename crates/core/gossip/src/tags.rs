@@ -24,7 +24,11 @@ impl Tags {
         for (name, value) in tags {
             writer.text(name).text(value);
         }
-        if meta.len() > META_BYTES_MAX { Err(TagsError(meta.len())) } else { Ok(Self(meta.into())) }
+        if meta.len() > META_BYTES_MAX {
+            Err(TagsError(meta.len()))
+        } else {
+            Ok(Self(meta.into()))
+        }
     }
 
     pub(crate) fn from_meta(meta: &[u8]) -> Self {
@@ -37,7 +41,9 @@ impl Tags {
 
     /// The value of a tag.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.iter().find(|(known, _)| *known == name).map(|(_, value)| value)
+        self.iter()
+            .find(|(known, _)| *known == name)
+            .map(|(_, value)| value)
     }
 
     /// All tags, in no order. What cannot be read is left out.
@@ -45,7 +51,10 @@ impl Tags {
         // The oldest agents have only a role, without a name.
         let (role, map) = match &self.0[..] {
             [MAP, map @ ..] => (None, map),
-            role => (str::from_utf8(role).ok().filter(|role| !role.is_empty()), &[][..]),
+            role => (
+                str::from_utf8(role).ok().filter(|role| !role.is_empty()),
+                &[][..],
+            ),
         };
         let mut reader = Reader::new(map);
         let tags = 0..reader.map().unwrap_or_default();
@@ -72,8 +81,10 @@ mod tests {
     #[test]
     fn tags_read_back() {
         let map = BTreeMap::from([("role", "node"), ("dc", "dc1"), ("segment", "")]);
-        let map =
-            map.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let map = map
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
         let tags = Tags::new(&map).unwrap();
         assert_eq!(tags.iter().count(), 3);
         assert_eq!(

@@ -58,7 +58,10 @@ impl Timers {
 
     pub fn has_suspicion(&self) -> bool {
         let first = Timer::Suspicion("".into());
-        matches!(self.times.iter_from(Included(&first)).next(), Some((Timer::Suspicion(_), _)))
+        matches!(
+            self.times.iter_from(Included(&first)).next(),
+            Some((Timer::Suspicion(_), _))
+        )
     }
 
     pub fn next(&self) -> Option<Duration> {

@@ -20,7 +20,9 @@ use syn::{Attribute, Data, DataEnum, DeriveInput, Error, Fields, Ident, parse_ma
 #[proc_macro_derive(DeserializePositional)]
 pub fn derive_deserialize_positional(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
     let input = parse_macro_input!(input as DeriveInput);
-    expand(&input).unwrap_or_else(Error::into_compile_error).into()
+    expand(&input)
+        .unwrap_or_else(Error::into_compile_error)
+        .into()
 }
 
 fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
@@ -34,7 +36,10 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
             Ok(expand_struct(name, &data.fields))
         }
         Data::Enum(data) => Ok(expand_enum(name, data)),
-        _ => Err(Error::new_spanned(name, "expected an enum, or a struct with named fields")),
+        _ => Err(Error::new_spanned(
+            name,
+            "expected an enum, or a struct with named fields",
+        )),
     }
 }
 
@@ -88,9 +93,15 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
     let visitor = quote!(::tribune_positional::EnumVisitor::default());
     let call = quote!(deserialize_enum(#type_name, &[#(#variant_names),*], #visitor));
     let mut code = impl_deserialize(name, &call);
-    code.extend(impl_from_variant(name, &match_variant_index(&from_variant_arms)));
+    code.extend(impl_from_variant(
+        name,
+        &match_variant_index(&from_variant_arms),
+    ));
     if !from_fields_arms.is_empty() {
-        code.extend(impl_from_fields(name, &match_variant_index(&from_fields_arms)));
+        code.extend(impl_from_fields(
+            name,
+            &match_variant_index(&from_fields_arms),
+        ));
     }
     code
 }
@@ -165,7 +176,10 @@ fn impl_from_variant(name: &Ident, body: &TokenStream) -> TokenStream {
 
 /// The list of field names. Postcard uses only its length.
 fn names_of(fields: &Fields) -> TokenStream {
-    let names = fields.iter().filter_map(|field| field.ident.as_ref()).map(text_of);
+    let names = fields
+        .iter()
+        .filter_map(|field| field.ident.as_ref())
+        .map(text_of);
     quote!(&[#(#names),*])
 }
 

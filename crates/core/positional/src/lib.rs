@@ -53,7 +53,10 @@ impl<T> FieldsVisitor<T> {
 
     /// The visitor that reads the fields of the variant at `variant_index`.
     pub const fn of_variant(variant_index: u32) -> Self {
-        FieldsVisitor { variant_index, result: PhantomData }
+        FieldsVisitor {
+            variant_index,
+            result: PhantomData,
+        }
     }
 }
 

@@ -44,7 +44,11 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
 fn row_with_every_variant() -> ours::Row {
     use ours::{Change, Row};
 
-    let inner = Row { name: String::new(), r#type: None, changes: Vec::new() };
+    let inner = Row {
+        name: String::new(),
+        r#type: None,
+        changes: Vec::new(),
+    };
     let changes = vec![
         Change::Clear,
         Change::Add(7),
@@ -52,7 +56,11 @@ fn row_with_every_variant() -> ours::Row {
         Change::Move { from: 2, to: 300 },
         Change::Nested(Box::new(inner)),
     ];
-    Row { name: "web".to_owned(), r#type: Some(4), changes }
+    Row {
+        name: "web".to_owned(),
+        r#type: Some(4),
+        changes,
+    }
 }
 
 #[test]
@@ -65,14 +73,21 @@ fn every_variant_is_read_back() {
 fn bytes_that_end_early_are_refused() {
     let bytes = encode(&row_with_every_variant());
     for length in 0..bytes.len() {
-        assert_eq!(outcome::<ours::Row>(&bytes[..length]), None, "{length} bytes");
+        assert_eq!(
+            outcome::<ours::Row>(&bytes[..length]),
+            None,
+            "{length} bytes"
+        );
     }
 }
 
 #[test]
 fn a_variant_of_a_later_version_is_refused_with_the_error_of_serde() {
     let ours = postcard::from_bytes::<ours::Change>(&[5]).unwrap_err();
-    assert_eq!(ours, postcard::from_bytes::<of_serde::Change>(&[5]).unwrap_err());
+    assert_eq!(
+        ours,
+        postcard::from_bytes::<of_serde::Change>(&[5]).unwrap_err()
+    );
 }
 
 proptest! {

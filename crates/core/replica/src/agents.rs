@@ -106,7 +106,10 @@ const UNPREFIXED_OWN_TAGS: [&str; 10] = [
 ];
 
 /// A pool has the agents of one datacenter. Two agents with one name differ in their id.
-pub const TAG_RULES: TagRules = TagRules { same: Some("dc"), unique: Some("id") };
+pub const TAG_RULES: TagRules = TagRules {
+    same: Some("dc"),
+    unique: Some("id"),
+};
 
 /// True for a tag that only Tribune's agents have.
 pub fn is_own_tag(name: &str) -> bool {
@@ -124,9 +127,13 @@ pub fn servers(members: &Members, datacenter: &str) -> BTreeSet<SocketAddr> {
     let servers = servers.filter_map(|member| Some((status(member), server_address(member)?)));
     let servers: Vec<(PoolStatus, SocketAddr)> = servers.collect();
     let with = |wanted| servers.iter().filter(move |(status, _)| *status == wanted);
-    let alive = with(PoolStatus::Alive).map(|(_, address)| *address).collect_set();
+    let alive = with(PoolStatus::Alive)
+        .map(|(_, address)| *address)
+        .collect_set();
     if alive.is_empty() {
-        return with(PoolStatus::Failed).map(|(_, address)| *address).collect_set();
+        return with(PoolStatus::Failed)
+            .map(|(_, address)| *address)
+            .collect_set();
     }
     alive
 }
@@ -140,8 +147,9 @@ pub fn has_server(members: &Members, datacenter: &str, own_name: &str) -> bool {
     let mut others = members.values().filter(|member| !is_self(member));
     others.any(|member| {
         let is_server = server_address(member).is_some() && is_of(member, datacenter);
-        let is_foreign =
-            own_cluster.zip(cluster(member)).is_some_and(|(ours, other)| ours != other);
+        let is_foreign = own_cluster
+            .zip(cluster(member))
+            .is_some_and(|(ours, other)| ours != other);
         is_server && !is_foreign && status(member) == PoolStatus::Alive
     })
 }
@@ -155,7 +163,9 @@ pub fn keepers(
     let keeper = |member: &Member| {
         let address = SocketAddr::new(member.address.ip(), member.tags.get(KEEPER)?.parse().ok()?);
         let other = ClusterTag::of(member).cluster().map(|cluster| cluster.id);
-        let is_foreign = cluster.zip(other).is_some_and(|(ours, other)| ours != other);
+        let is_foreign = cluster
+            .zip(other)
+            .is_some_and(|(ours, other)| ours != other);
         let is_living = status(member) == PoolStatus::Alive && is_of(member, datacenter);
         (is_living && !is_foreign).then(|| (member.name.to_string(), address))
     };
@@ -182,10 +192,14 @@ impl OldAgents {
             if !is_ours || member.tags.get(PORT_VERSION).is_some() || status == PoolStatus::Left {
                 continue;
             }
-            let (ip, is_client) = (member.address.ip(), member.tags.get(ROLE) != Some(ROLE_SERVER));
+            let (ip, is_client) = (
+                member.address.ip(),
+                member.tags.get(ROLE) != Some(ROLE_SERVER),
+            );
             if !is_client {
                 let port = member.tags.get("port").and_then(|port| port.parse().ok());
-                old.servers.extend(port.map(|port| SocketAddr::new(ip, port)));
+                old.servers
+                    .extend(port.map(|port| SocketAddr::new(ip, port)));
             }
             if status == PoolStatus::Alive {
                 let [servers, clients] = &mut old.running;
@@ -263,11 +277,17 @@ pub fn server_address(member: &Member) -> Option<SocketAddr> {
 }
 
 pub(crate) fn port_address(member: &Member) -> Option<SocketAddr> {
-    Some(SocketAddr::new(member.address.ip(), member.tags.get("port")?.parse().ok()?))
+    Some(SocketAddr::new(
+        member.address.ip(),
+        member.tags.get("port")?.parse().ok()?,
+    ))
 }
 
 pub(crate) fn is_of(member: &Member, datacenter: &str) -> bool {
-    member.tags.get("dc").is_some_and(|tag| is_same_datacenter(tag, datacenter))
+    member
+        .tags
+        .get("dc")
+        .is_some_and(|tag| is_same_datacenter(tag, datacenter))
 }
 
 pub(crate) fn status(member: &Member) -> PoolStatus {
@@ -290,21 +310,42 @@ mod tests {
         tags: &[(&str, &str)],
         status: MemberStatus,
     ) -> (tribune_gossip::NodeName, Member) {
-        let tags = tags.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-        let (name, tags) = (tribune_gossip::NodeName::from(name), Tags::new(&tags.collect()));
+        let tags = tags
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.to_string()));
+        let (name, tags) = (
+            tribune_gossip::NodeName::from(name),
+            Tags::new(&tags.collect()),
+        );
         let (tags, versions) = (tags.unwrap(), [1, 5, 2, 2, 5, 4]);
-        let description = NodeDescription { name: name.clone(), address, tags, versions }.into();
-        (name, Member { description, status })
+        let description = NodeDescription {
+            name: name.clone(),
+            address,
+            tags,
+            versions,
+        }
+        .into();
+        (
+            name,
+            Member {
+                description,
+                status,
+            },
+        )
     }
 
     #[test]
     fn of_two_spellings_of_a_name_the_living_agent_counts() {
         let tags = [("role", "node"), ("dc", "dc1")];
         let at = SocketAddr::from(([10, 0, 0, 1], 1));
-        for (upper, lower) in
-            [(MemberStatus::Alive, MemberStatus::Left), (MemberStatus::Failed, MemberStatus::Alive)]
-        {
-            let members = [member("WEB", at, &tags, upper), member("web", at, &tags, lower)];
+        for (upper, lower) in [
+            (MemberStatus::Alive, MemberStatus::Left),
+            (MemberStatus::Failed, MemberStatus::Alive),
+        ] {
+            let members = [
+                member("WEB", at, &tags, upper),
+                member("web", at, &tags, lower),
+            ];
             let agents = agents(&Members::from(members), "dc1");
             let found: Vec<_> = agents.values().map(|agent| agent.status).collect();
             assert_eq!(found, [PoolStatus::Alive]);
@@ -339,7 +380,11 @@ mod tests {
             }
             // A failed one may come back at any time.
             let is_known = tags == old && status != Left;
-            assert_eq!(found.has_server_at(&server), is_known, "{tags:?} {status:?}");
+            assert_eq!(
+                found.has_server_at(&server),
+                is_known,
+                "{tags:?} {status:?}"
+            );
             assert!(OldAgents::of(&members, "dc2").running(false).is_empty());
         }
     }
@@ -349,35 +394,61 @@ mod tests {
         use MemberStatus::{Alive, Failed, Left};
         let members = |status| {
             let at = |port| SocketAddr::from(([10, 0, 0, 1], port));
-            let server = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("id", "1")];
+            let server = [
+                ("role", "consul"),
+                ("dc", "dc1"),
+                ("port", "8300"),
+                ("id", "1"),
+            ];
             let other = [("role", "consul"), ("dc", "dc2"), ("port", "8300")];
             Members::from([
                 member("s1", at(1), &server, status),
                 member("s2", at(2), &other, Alive),
-                member("s3", at(3), &[("role", "consul"), ("dc", "dc1"), ("port", "x")], Alive),
+                member(
+                    "s3",
+                    at(3),
+                    &[("role", "consul"), ("dc", "dc1"), ("port", "x")],
+                    Alive,
+                ),
                 member("C1", at(4), &[("role", "node"), ("dc", "dc1")], Left),
                 member("x", at(5), &[("role", "web")], Alive),
             ])
         };
         let found = BTreeSet::from([SocketAddr::from(([10, 0, 0, 1], 8300))]);
-        for (status, expected) in [(Alive, found.clone()), (Failed, found), (Left, BTreeSet::new())]
-        {
+        for (status, expected) in [
+            (Alive, found.clone()),
+            (Failed, found),
+            (Left, BTreeSet::new()),
+        ] {
             assert_eq!(servers(&members(status), "dc1"), expected, "{status:?}");
-            assert_eq!(has_server(&members(status), "dc1", "c1"), status == Alive, "{status:?}");
+            assert_eq!(
+                has_server(&members(status), "dc1", "c1"),
+                status == Alive,
+                "{status:?}"
+            );
             assert!(!has_server(&members(status), "dc1", "S1"), "s1 itself");
         }
         // An agent goes on looking for servers of its own cluster.
         let ids = [1, 2].map(|id| uuid::Uuid::from_u128(id).to_string());
-        let server = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("cluster", &ids[0])];
+        let server = [
+            ("role", "consul"),
+            ("dc", "dc1"),
+            ("port", "8300"),
+            ("cluster", &ids[0]),
+        ];
         for (cluster_id, expected) in ids.iter().zip([true, false]) {
             let client = [("role", "node"), ("dc", "dc1"), ("cluster", cluster_id)];
             let at = |port| SocketAddr::from(([10, 0, 0, 1], port));
-            let pool = [member("s1", at(1), &server, Alive), member("c1", at(2), &client, Alive)];
+            let pool = [
+                member("s1", at(1), &server, Alive),
+                member("c1", at(2), &client, Alive),
+            ];
             assert_eq!(has_server(&pool.into(), "dc1", "C1"), expected);
         }
         let agents = agents(&members(Failed), "dc1");
-        let agents =
-            agents.iter().map(|(key, agent)| (key.as_str(), agent.name.as_str(), agent.status));
+        let agents = agents
+            .iter()
+            .map(|(key, agent)| (key.as_str(), agent.name.as_str(), agent.status));
         let expected = [
             ("c1", "C1", PoolStatus::Left),
             ("s1", "s1", PoolStatus::Failed),

@@ -94,20 +94,29 @@ impl Formation<'_> {
         }
         let hello = |other: &PoolMember| {
             let name = other.name.folded();
-            introduced.clone().find(|hello| hello.server.name.folded() == name)
+            introduced
+                .clone()
+                .find(|hello| hello.server.name.folded() == name)
         };
         let servers = || self.others().filter(|other| other.is_server);
         let with_data = servers().filter(|other| {
-            let is_lasting = other.cluster.cluster().is_some_and(|cluster| !cluster.is_temporary);
+            let is_lasting = other
+                .cluster
+                .cluster()
+                .is_some_and(|cluster| !cluster.is_temporary);
             is_lasting && other.status != PoolStatus::Left
         });
         let obstacle = |other: &PoolMember| {
             let name = other.name.clone();
             match (other.status == PoolStatus::Alive, hello(other)) {
-                (false, _) => Obstacle::HasData { name, is_alive: false },
-                (true, Some(hello)) if !hello.has_leader => {
-                    Obstacle::HasData { name, is_alive: true }
-                }
+                (false, _) => Obstacle::HasData {
+                    name,
+                    is_alive: false,
+                },
+                (true, Some(hello)) if !hello.has_leader => Obstacle::HasData {
+                    name,
+                    is_alive: true,
+                },
                 (true, None) if !has_met(&name) => Obstacle::Unknown(name),
                 (true, _) => Obstacle::HasLeader(name),
             }
@@ -117,7 +126,9 @@ impl Formation<'_> {
             Obstacle::HasLeader(_) => 0,
             Obstacle::HasData { is_alive: true, .. } => 1,
             Obstacle::Unknown(_) | Obstacle::Joining => 2,
-            Obstacle::HasData { is_alive: false, .. } => 3,
+            Obstacle::HasData {
+                is_alive: false, ..
+            } => 3,
         };
         let wanted = self.wanted_id();
         let is_other = |other: &PoolMember| {
@@ -142,12 +153,17 @@ impl Formation<'_> {
     /// The cluster that this server wants to join. It says so in its introduction, so that others
     /// do not accept it.
     pub fn wanted_cluster(&self) -> WantedCluster {
-        WantedCluster { id: self.wanted_id(), is_joining: self.is_joining() }
+        WantedCluster {
+            id: self.wanted_id(),
+            is_joining: self.is_joining(),
+        }
     }
 
     fn wanted_id(&self) -> Option<Uuid> {
         let agents = || {
-            let agents = self.others().filter(|other| other.status != PoolStatus::Left);
+            let agents = self
+                .others()
+                .filter(|other| other.status != PoolStatus::Left);
             agents.map(|other| (other.cluster, other.is_server.then_some(other.status)))
         };
         let chosen = || clusters::choose(agents()).map(|cluster: ClusterId| cluster.id);
@@ -155,7 +171,8 @@ impl Formation<'_> {
         // A server may have started another cluster that the pool does not show yet.
         let matters = |(tag, status): (ClusterTag, Option<PoolStatus>)| {
             let is_server = status.is_some();
-            tag.cluster().is_some_and(|of| of.id != wanted || (is_server && !of.is_temporary))
+            tag.cluster()
+                .is_some_and(|of| of.id != wanted || (is_server && !of.is_temporary))
         };
         agents().any(matters).then_some(wanted)
     }
@@ -179,11 +196,16 @@ impl NewCluster<'_> {
         for server in others(self.pool, self.own).filter(|other| other.is_server) {
             let cluster = server.cluster.cluster().filter(|known| !known.is_temporary);
             if let Some(cluster) = cluster.filter(|_| server.status != PoolStatus::Left) {
-                clusters.entry(cluster.id).or_default().push((server, cluster));
+                clusters
+                    .entry(cluster.id)
+                    .or_default()
+                    .push((server, cluster));
             }
         }
         clusters.retain(|_, servers| {
-            servers.iter().any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
+            servers
+                .iter()
+                .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
         });
         // Another server of this cluster may know of data.
         if clusters.contains_key(&self.id) {
@@ -192,17 +214,27 @@ impl NewCluster<'_> {
         let agents = |id: Uuid| {
             let present =
                 others(self.pool, self.own).filter(|other| other.status != PoolStatus::Left);
-            present.filter(|other| other.cluster.cluster().is_some_and(|of| of.id == id)).count()
+            present
+                .filter(|other| other.cluster.cluster().is_some_and(|of| of.id == id))
+                .count()
         };
-        let (_, best) = clusters.into_iter().max_by_key(|(id, _)| (agents(*id), *id))?;
-        let mut alive = best.into_iter().filter(|(member, _)| member.status == PoolStatus::Alive);
-        alive.next().map(|(server, cluster)| (server.name.clone(), cluster))
+        let (_, best) = clusters
+            .into_iter()
+            .max_by_key(|(id, _)| (agents(*id), *id))?;
+        let mut alive = best
+            .into_iter()
+            .filter(|(member, _)| member.status == PoolStatus::Alive);
+        alive
+            .next()
+            .map(|(server, cluster)| (server.name.clone(), cluster))
     }
 }
 
 fn others<'a>(pool: &'a PoolMembers, own_name: &NodeName) -> impl Iterator<Item = &'a PoolMember> {
     let own_name = own_name.folded();
-    pool.iter().filter(move |(name, _)| **name != own_name).map(|(_, member)| member)
+    pool.iter()
+        .filter(move |(name, _)| **name != own_name)
+        .map(|(_, member)| member)
 }
 
 #[cfg(test)]
@@ -216,7 +248,11 @@ mod tests {
 
     fn of(id: u128) -> ClusterTag {
         let id = Uuid::from_u128(id);
-        ClusterTag::Of(ClusterId { id, recoveries: 0, is_temporary: false })
+        ClusterTag::Of(ClusterId {
+            id,
+            recoveries: 0,
+            is_temporary: false,
+        })
     }
 
     fn pool(servers: &[(&str, ClusterTag, PoolStatus)]) -> PoolMembers {
@@ -249,51 +285,124 @@ mod tests {
         pool: &'a PoolMembers,
         now: Duration,
     ) -> Formation<'a> {
-        Formation { own: own_name, pool, joins: false, remembered: None, now }
+        Formation {
+            own: own_name,
+            pool,
+            joins: false,
+            remembered: None,
+            now,
+        }
     }
 
     #[test]
     fn an_empty_server_starts_a_cluster_only_if_no_other_has_data() {
         use PoolStatus::{Alive, Failed, Left};
         let (own_name, server) = (NodeName::from("own"), "Other".into());
-        let server = ServerRow { name: server, ..ServerRow::default() };
-        let introduced = [Hello { server, ..Hello::default() }];
+        let server = ServerRow {
+            name: server,
+            ..ServerRow::default()
+        };
+        let introduced = [Hello {
+            server,
+            ..Hello::default()
+        }];
         let check = |others: &[_], now, hellos: &[Hello], expected: Option<Obstacle>| {
             let pool = pool(others);
             let obstacle = formation(&own_name, &pool, now).obstacle(hellos.iter(), |_| false);
             assert_eq!(obstacle, expected, "{others:?} {now:?}");
         };
         let name = || NodeName::from("other");
-        let has_data = |is_alive| Some(Obstacle::HasData { name: name(), is_alive });
+        let has_data = |is_alive| {
+            Some(Obstacle::HasData {
+                name: name(),
+                is_alive,
+            })
+        };
         let unknown = || Some(Obstacle::Unknown(name()));
         check(&[], START, &[], None);
         for now in [START, JOIN_TIME_MAX * 100] {
             check(&[("other", of(1), Alive)], now, &introduced, has_data(true));
             check(&[("other", of(1), Alive)], now, &[], unknown());
-            check(&[("other", of(1), Failed)], now, &introduced, has_data(false));
+            check(
+                &[("other", of(1), Failed)],
+                now,
+                &introduced,
+                has_data(false),
+            );
             check(&[("other", of(1), Left)], now, &[], None);
-            check(&[("other", ClusterTag::Empty, Alive)], now, &introduced, None);
-            check(&[("other", ClusterTag::Unknown, Alive)], now, &introduced, None);
-            check(&[("other", ClusterTag::Unknown, Alive)], now, &[], unknown());
+            check(
+                &[("other", ClusterTag::Empty, Alive)],
+                now,
+                &introduced,
+                None,
+            );
+            check(
+                &[("other", ClusterTag::Unknown, Alive)],
+                now,
+                &introduced,
+                None,
+            );
+            check(
+                &[("other", ClusterTag::Unknown, Alive)],
+                now,
+                &[],
+                unknown(),
+            );
             check(&[("other", ClusterTag::Unknown, Failed)], now, &[], None);
         }
-        check(&[("other", ClusterTag::Empty, Alive)], START, &[], unknown());
-        check(&[("other", ClusterTag::Empty, Alive)], JOIN_TIME_MAX, &[], None);
+        check(
+            &[("other", ClusterTag::Empty, Alive)],
+            START,
+            &[],
+            unknown(),
+        );
+        check(
+            &[("other", ClusterTag::Empty, Alive)],
+            JOIN_TIME_MAX,
+            &[],
+            None,
+        );
     }
 
     #[test]
     fn a_cluster_with_a_leader_is_not_called_dead() {
         use PoolStatus::{Alive, Failed};
         let own_name = NodeName::from("own");
-        let pool = pool(&[("a", of(1), Failed), ("b", of(1), Alive), ("c", of(1), Alive)]);
+        let pool = pool(&[
+            ("a", of(1), Failed),
+            ("b", of(1), Alive),
+            ("c", of(1), Alive),
+        ]);
         let hello = |name: &str, has_leader| {
-            let server = ServerRow { name: name.into(), ..ServerRow::default() };
-            Hello { server, has_leader, ..Hello::default() }
+            let server = ServerRow {
+                name: name.into(),
+                ..ServerRow::default()
+            };
+            Hello {
+                server,
+                has_leader,
+                ..Hello::default()
+            }
         };
         for (introduced, met, expected) in [
-            (vec![hello("b", false), hello("c", true)], "", Obstacle::HasLeader("c".into())),
-            (vec![hello("b", false)], "c", Obstacle::HasLeader("c".into())),
-            (vec![hello("b", false)], "", Obstacle::HasData { name: "b".into(), is_alive: true }),
+            (
+                vec![hello("b", false), hello("c", true)],
+                "",
+                Obstacle::HasLeader("c".into()),
+            ),
+            (
+                vec![hello("b", false)],
+                "c",
+                Obstacle::HasLeader("c".into()),
+            ),
+            (
+                vec![hello("b", false)],
+                "",
+                Obstacle::HasData {
+                    name: "b".into(),
+                    is_alive: true,
+                },
+            ),
             (vec![], "", Obstacle::Unknown("b".into())),
         ] {
             let formation = formation(&own_name, &pool, JOIN_TIME_MAX);
@@ -309,7 +418,10 @@ mod tests {
         // The packets of one agent came before any agent of `retry_join` has answered.
         let pool = pool(&[("other", of(2), PoolStatus::Alive)]);
         for (now, is_joining) in [(START, true), (JOIN_TIME_MAX, false)] {
-            let formation = Formation { joins: true, ..formation(&own_name, &pool, now) };
+            let formation = Formation {
+                joins: true,
+                ..formation(&own_name, &pool, now)
+            };
             let obstacle = formation.obstacle([].iter(), |_| true);
             assert_eq!(obstacle == Some(Obstacle::Joining), is_joining);
             assert_eq!(formation.wanted_cluster().is_joining, is_joining);
@@ -330,17 +442,34 @@ mod tests {
             (vec![("a", of(2), Failed)], None),
             (vec![("a", of(2), Left)], None),
             (vec![("a", of(2), Failed), ("b", of(2), Alive)], Some("b")),
-            (vec![("a", ClusterTag::Empty, Alive), ("b", ClusterTag::Unknown, Alive)], None),
+            (
+                vec![
+                    ("a", ClusterTag::Empty, Alive),
+                    ("b", ClusterTag::Unknown, Alive),
+                ],
+                None,
+            ),
             // Another server of this cluster knows of data.
             (vec![("a", of(5), Alive), ("b", of(2), Alive)], None),
             (vec![("a", new(5), Alive), ("b", of(2), Alive)], Some("b")),
             // Those could end themselves.
             (vec![("a", new(2), Alive)], None),
             (vec![("a", new(9), Alive), ("b", new(9), Alive)], None),
-            (vec![("a", new(9), Alive), ("b", new(9), Alive), ("c", of(2), Alive)], Some("c")),
+            (
+                vec![
+                    ("a", new(9), Alive),
+                    ("b", new(9), Alive),
+                    ("c", of(2), Alive),
+                ],
+                Some("c"),
+            ),
         ] {
             let pool = pool(&servers);
-            let cluster = NewCluster { own: &own_name, id: Uuid::from_u128(5), pool: &pool };
+            let cluster = NewCluster {
+                own: &own_name,
+                id: Uuid::from_u128(5),
+                pool: &pool,
+            };
             let successor = cluster.successor().map(|(name, _)| name.to_string());
             assert_eq!(successor.as_deref(), expected, "{servers:?}");
         }
@@ -372,23 +501,58 @@ mod tests {
         for (servers, remembered, expected) in [
             (vec![("a", ClusterTag::Empty, Alive)], Some(1), None),
             (vec![("a", of(1), Left)], None, None),
-            (vec![("a", of(1), Alive), ("b", ClusterTag::Empty, Alive)], None, Some(1)),
-            (vec![("a", of(1), Alive), ("b", of(1), Alive), ("c", of(2), Alive)], None, Some(1)),
-            (vec![("a", of(1), Alive), ("b", of(1), Alive), ("c", of(2), Left)], None, Some(1)),
-            (vec![("a", of(1), Alive), ("b", of(1), Alive)], Some(2), Some(2)),
+            (
+                vec![("a", of(1), Alive), ("b", ClusterTag::Empty, Alive)],
+                None,
+                Some(1),
+            ),
+            (
+                vec![
+                    ("a", of(1), Alive),
+                    ("b", of(1), Alive),
+                    ("c", of(2), Alive),
+                ],
+                None,
+                Some(1),
+            ),
+            (
+                vec![("a", of(1), Alive), ("b", of(1), Alive), ("c", of(2), Left)],
+                None,
+                Some(1),
+            ),
+            (
+                vec![("a", of(1), Alive), ("b", of(1), Alive)],
+                Some(2),
+                Some(2),
+            ),
         ] {
             let (pool, remembered) = (pool(&servers), remembered.map(Uuid::from_u128));
-            let formation = Formation { remembered, ..formation(&own_name, &pool, START) };
-            assert_eq!(formation.wanted_id(), expected.map(Uuid::from_u128), "{servers:?}");
+            let formation = Formation {
+                remembered,
+                ..formation(&own_name, &pool, START)
+            };
+            assert_eq!(
+                formation.wanted_id(),
+                expected.map(Uuid::from_u128),
+                "{servers:?}"
+            );
         }
     }
 
     #[test]
     fn a_new_cluster_ends_for_the_one_that_client_agents_use() {
         let alive = PoolStatus::Alive;
-        let mut pool = pool(&[("s1", of(1), alive), ("stray", of(2), alive), ("c1", of(1), alive)]);
+        let mut pool = pool(&[
+            ("s1", of(1), alive),
+            ("stray", of(2), alive),
+            ("c1", of(1), alive),
+        ]);
         pool.get_mut(&NodeName::from("c1")).unwrap().is_server = false;
-        let new = NewCluster { own: &"s0".into(), id: Uuid::from_u128(3), pool: &pool };
+        let new = NewCluster {
+            own: &"s0".into(),
+            id: Uuid::from_u128(3),
+            pool: &pool,
+        };
         assert_eq!(new.successor().unwrap().0.as_str(), "s1");
     }
 }

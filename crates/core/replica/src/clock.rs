@@ -84,7 +84,9 @@ impl Clock {
     pub fn set_wall(&mut self, wall_ms: u64) -> Option<i64> {
         self.wall_ms = wall_ms;
         let driver_ms = i64::try_from(self.stepped_at.as_millis()).unwrap_or(i64::MAX);
-        let offset_ms = i64::try_from(wall_ms).unwrap_or(i64::MAX).saturating_sub(driver_ms);
+        let offset_ms = i64::try_from(wall_ms)
+            .unwrap_or(i64::MAX)
+            .saturating_sub(driver_ms);
         let earlier_ms = self.wall_offset_ms.replace(offset_ms)?;
         let jump_ms = offset_ms.saturating_sub(earlier_ms);
         (jump_ms.unsigned_abs() >= JUMP_MS_MIN).then_some(jump_ms)
@@ -171,7 +173,11 @@ mod tests {
     fn reports(readings_s: &[(u64, u64)]) -> Vec<i64> {
         let mut skew = ClockSkew::default();
         let observe = |&(wall_s, stamp_s): &(u64, u64)| skew.observe(wall_s * 1000, stamp_s * 1000);
-        readings_s.iter().filter_map(observe).map(|ahead_ms| ahead_ms / 1000).collect()
+        readings_s
+            .iter()
+            .filter_map(observe)
+            .map(|ahead_ms| ahead_ms / 1000)
+            .collect()
     }
 
     #[test]
@@ -189,12 +195,18 @@ mod tests {
     #[test]
     fn a_clock_ahead_of_the_leader_is_reported_once_the_lag_is_steady() {
         assert_eq!(reports(&[(900, 100), (905, 105)]), [0; 0]);
-        assert_eq!(reports(&[(900, 100), (905, 105), (910, 110), (920, 120)]), [800]);
+        assert_eq!(
+            reports(&[(900, 100), (905, 105), (910, 110), (920, 120)]),
+            [800]
+        );
     }
 
     #[test]
     fn neither_an_idle_log_nor_catching_up_is_taken_for_a_wrong_clock() {
         assert_eq!(reports(&[(100, 100), (900, 100), (1900, 100)]), [0; 0]);
-        assert_eq!(reports(&[(900, 100), (901, 300), (902, 600), (903, 903)]), [0; 0]);
+        assert_eq!(
+            reports(&[(900, 100), (901, 300), (902, 600), (903, 903)]),
+            [0; 0]
+        );
     }
 }

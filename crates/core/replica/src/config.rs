@@ -69,6 +69,8 @@ impl AutomaticEntries {
         if self.are_copies {
             return !kind::OWN.contains(&row.kind.as_str());
         }
-        self.bootstrap.get(&row.kind, &row.name).is_some_and(|own| own.json == row.json)
+        self.bootstrap
+            .get(&row.kind, &row.name)
+            .is_some_and(|own| own.json == row.json)
     }
 }

@@ -111,7 +111,11 @@ impl Census {
             let is_alive = status == PoolStatus::Alive;
             if program.is_consul_server() && status != PoolStatus::Left {
                 let (name, address) = (member.name.to_string(), port_address(member));
-                census.consul_servers.push(ConsulServer { name, address, is_alive });
+                census.consul_servers.push(ConsulServer {
+                    name,
+                    address,
+                    is_alive,
+                });
             }
             if program == Program::Tribune && status != PoolStatus::Left {
                 census.tribune_agents.push(member.name.to_string());
@@ -173,9 +177,13 @@ impl Duty {
 /// True for a withdrawn cluster that has received no data. If it served, its agents would find all
 /// keys, locks and services gone.
 pub fn awaits_data(view: &View) -> bool {
-    view.mode_row().is_some_and(|row| row.mode == Mode::Withdrawn && row.restored_backup.is_none())
+    view.mode_row()
+        .is_some_and(|row| row.mode == Mode::Withdrawn && row.restored_backup.is_none())
         && view.kv().is_empty()
-        && view.catalog().all_instances().all(|service| service.id.as_str() == SERVER_SERVICE)
+        && view
+            .catalog()
+            .all_instances()
+            .all(|service| service.id.as_str() == SERVER_SERVICE)
 }
 
 /// True for a read that a superseded cluster refuses: it is for a user, who expects current data.
@@ -206,7 +214,12 @@ pub struct Candidate {
 impl Candidate {
     /// True if it should have the tag `role=consul`. The census must cover the whole pool.
     pub fn offers_itself(self, census: &Census) -> bool {
-        if !(Duty { mode: self.mode, rivals: census.rivals }).answers_consul_agents() {
+        if !(Duty {
+            mode: self.mode,
+            rivals: census.rivals,
+        })
+        .answers_consul_agents()
+        {
             return false;
         }
         let has_earlier_agents = !census.earlier_agents.is_empty();
@@ -241,12 +254,17 @@ mod tests {
     const SINGLE: &[(&str, &str)] = &[CONSUL, ("role", "consul"), ("bootstrap", "1")];
     const CLIENT: Tagged = (&[CONSUL, ("role", "node")], Alive);
     const EARLIER: Tagged = (&[TRIBUNE, ("role", "node")], Alive);
-    const HIDDEN: Tagged = (&[TRIBUNE, ("role", "node"), (TRIBUNE_ROLE, "server")], Alive);
+    const HIDDEN: Tagged = (
+        &[TRIBUNE, ("role", "node"), (TRIBUNE_ROLE, "server")],
+        Alive,
+    );
 
     fn pool(members: &[Tagged]) -> Members {
         let member = |((tags, status), number): (&Tagged, u8)| {
             let tags = tags.iter().chain(&[("dc", "dc1"), ("port", "8300")]);
-            let tags = tags.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+            let tags = tags
+                .map(|(name, value)| (name.to_string(), value.to_string()))
+                .collect();
             let name = NodeName::from(format!("n{number}").as_str());
             let description = NodeDescription {
                 name: name.clone(),
@@ -254,7 +272,13 @@ mod tests {
                 tags: Tags::new(&tags).unwrap(),
                 versions: [1, 5, 2, 2, 5, 4],
             };
-            (name, Member { description: description.into(), status: *status })
+            (
+                name,
+                Member {
+                    description: description.into(),
+                    status: *status,
+                },
+            )
         };
         members.iter().zip(1..).map(member).collect()
     }
@@ -262,10 +286,15 @@ mod tests {
     #[test]
     fn a_hidden_server_is_ours_and_one_of_consul_is_not() {
         let members = pool(&[(SERVER, Alive), HIDDEN, CLIENT]);
-        assert_eq!(agents::servers(&members, "dc1"), [([10, 0, 0, 2], 8300).into()].into());
+        assert_eq!(
+            agents::servers(&members, "dc1"),
+            [([10, 0, 0, 2], 8300).into()].into()
+        );
         assert!(agents::has_server(&members, "dc1", "n3"));
         assert!(!agents::has_server(&members, "dc1", "n2"));
-        let is_server = agents::agents(&members, "dc1").into_values().map(|agent| agent.is_server);
+        let is_server = agents::agents(&members, "dc1")
+            .into_values()
+            .map(|agent| agent.is_server);
         assert_eq!(Vec::from_iter(is_server), [false, true, false]);
     }
 
@@ -280,7 +309,11 @@ mod tests {
         ] {
             let rivals = Census::of(&pool(members), "dc1").rivals;
             for mode in [None, Some(Serving)] {
-                assert_eq!(Duty { mode, rivals }.accepts_writes(), expected, "{members:?}");
+                assert_eq!(
+                    Duty { mode, rivals }.accepts_writes(),
+                    expected,
+                    "{members:?}"
+                );
             }
             for mode in [Some(Standby), Some(Withdrawn)] {
                 assert!(!Duty { mode, rivals }.accepts_writes());
@@ -302,15 +335,38 @@ mod tests {
             (Some(Withdrawn), true, &[CLIENT, EARLIER], [false, false]),
             (Some(Standby), true, &[CLIENT], [false, true]),
             (Some(Serving), false, &[CLIENT], [false, false]),
-            (Some(Serving), true, &[CLIENT, (SERVER, Alive)], [false, true]),
-            (Some(Serving), true, &[CLIENT, (SERVER, Alive), (SERVER, Alive)], [false, false]),
-            (Some(Serving), true, &[CLIENT, (SINGLE, Alive)], [false, false]),
+            (
+                Some(Serving),
+                true,
+                &[CLIENT, (SERVER, Alive)],
+                [false, true],
+            ),
+            (
+                Some(Serving),
+                true,
+                &[CLIENT, (SERVER, Alive), (SERVER, Alive)],
+                [false, false],
+            ),
+            (
+                Some(Serving),
+                true,
+                &[CLIENT, (SINGLE, Alive)],
+                [false, false],
+            ),
         ] {
             let census = Census::of(&pool(members), "dc1");
             let offers = [false, true].map(|is_current| {
-                Candidate { mode, is_current, serves_consul_agents }.offers_itself(&census)
+                Candidate {
+                    mode,
+                    is_current,
+                    serves_consul_agents,
+                }
+                .offers_itself(&census)
             });
-            assert_eq!(offers, expected, "{mode:?} {serves_consul_agents} {members:?}");
+            assert_eq!(
+                offers, expected,
+                "{mode:?} {serves_consul_agents} {members:?}"
+            );
         }
     }
 }

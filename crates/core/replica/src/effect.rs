@@ -56,7 +56,10 @@ pub enum Effect {
     /// thread, and send the message that it returns.
     AnswerQuery(RemoteQuery),
     /// Answer a signal.
-    Signalled { request: RequestId, result: Result<SignalOutcome, ClusterError> },
+    Signalled {
+        request: RequestId,
+        result: Result<SignalOutcome, ClusterError>,
+    },
     /// Write a snapshot on another thread with [`crate::boot::write_snapshot`], and pass in the
     /// input that it returns.
     Snapshot(SnapshotOrder),

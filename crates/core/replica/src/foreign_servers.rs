@@ -128,14 +128,20 @@ pub(crate) enum Comparison {
 pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> Comparison {
     if own_hello.datacenter != other.datacenter {
         let (own_datacenter, other) = (own_hello.datacenter.clone(), other.datacenter.clone());
-        return Comparison::Refused(Refusal::Datacenter { own: own_datacenter, other });
+        return Comparison::Refused(Refusal::Datacenter {
+            own: own_datacenter,
+            other,
+        });
     }
     if own_hello.cluster_id.is_nil() || other.cluster_id.is_nil() {
         return Comparison::Same;
     }
     if own_hello.cluster_id != other.cluster_id {
         let [own_servers, other] = servers;
-        return Comparison::Refused(Refusal::Cluster { own: own_servers, other });
+        return Comparison::Refused(Refusal::Cluster {
+            own: own_servers,
+            other,
+        });
     }
     // A server without data has none from before a recovery.
     if own_hello.recoveries == other.recoveries || !own_hello.is_member || !other.is_member {
@@ -159,7 +165,9 @@ pub(crate) fn compare_copies(own_hello: &Hello, other: &Hello) -> Result<(), Fat
     if rank(own_hello) < rank(other) {
         return Ok(());
     }
-    Err(Fatal::Copied { address: other.server.address.clone() })
+    Err(Fatal::Copied {
+        address: other.server.address.clone(),
+    })
 }
 
 #[cfg(test)]
@@ -171,7 +179,10 @@ mod tests {
     use super::*;
 
     fn hello(datacenter: &str, cluster: u128, recoveries: &[u128]) -> Hello {
-        let recovery = |id: &u128| Recovery { id: Uuid::from_u128(*id), index: Index(1) };
+        let recovery = |id: &u128| Recovery {
+            id: Uuid::from_u128(*id),
+            index: Index(1),
+        };
         Hello {
             datacenter: datacenter.to_owned(),
             cluster_id: Uuid::from_u128(cluster),
@@ -191,15 +202,42 @@ mod tests {
         };
         check(hello("dc1", 1, &[7]), Same, Same);
         check(hello("dc1", 0, &[]), Same, Same);
-        check(Hello { is_member: false, ..hello("dc1", 1, &[]) }, Same, Same);
-        let cluster = |own_servers, other| Refused(Refusal::Cluster { own: own_servers, other });
+        check(
+            Hello {
+                is_member: false,
+                ..hello("dc1", 1, &[])
+            },
+            Same,
+            Same,
+        );
+        let cluster = |own_servers, other| {
+            Refused(Refusal::Cluster {
+                own: own_servers,
+                other,
+            })
+        };
         check(hello("dc1", 2, &[7]), cluster(3, 1), cluster(1, 3));
         // Two servers were recovered, each alone.
-        check(hello("dc1", 1, &[8]), Refused(Refusal::Divided), Refused(Refusal::Divided));
-        check(hello("dc1", 1, &[]), Refused(Refusal::Recovered), Outdated(Fatal::Recovered));
-        check(hello("dc1", 1, &[7, 9]), Outdated(Fatal::Recovered), Refused(Refusal::Recovered));
+        check(
+            hello("dc1", 1, &[8]),
+            Refused(Refusal::Divided),
+            Refused(Refusal::Divided),
+        );
+        check(
+            hello("dc1", 1, &[]),
+            Refused(Refusal::Recovered),
+            Outdated(Fatal::Recovered),
+        );
+        check(
+            hello("dc1", 1, &[7, 9]),
+            Outdated(Fatal::Recovered),
+            Refused(Refusal::Recovered),
+        );
         let of = |here: &str, other: &str| {
-            Refused(Refusal::Datacenter { own: here.to_owned(), other: other.to_owned() })
+            Refused(Refusal::Datacenter {
+                own: here.to_owned(),
+                other: other.to_owned(),
+            })
         };
         check(hello("dc2", 1, &[7]), of("dc1", "dc2"), of("dc2", "dc1"));
     }
@@ -207,14 +245,33 @@ mod tests {
     #[test]
     fn only_a_server_of_the_smaller_cluster_may_lose_its_data() {
         for (own_servers, other, expected) in [
-            (3, 1, Some("if it has no data of value, delete its data directory")),
-            (1, 2, Some("if this server has no data of value, delete the data directory of this")),
+            (
+                3,
+                1,
+                Some("if it has no data of value, delete its data directory"),
+            ),
+            (
+                1,
+                2,
+                Some("if this server has no data of value, delete the data directory of this"),
+            ),
             (1, 1, None),
             (3, 3, None),
         ] {
-            let text = Refusal::Cluster { own: own_servers, other }.to_string();
-            assert_eq!(text.contains("of value, delete"), expected.is_some(), "{text}");
-            assert!(text.contains(expected.unwrap_or("Delete no data")), "{text}");
+            let text = Refusal::Cluster {
+                own: own_servers,
+                other,
+            }
+            .to_string();
+            assert_eq!(
+                text.contains("of value, delete"),
+                expected.is_some(),
+                "{text}"
+            );
+            assert!(
+                text.contains(expected.unwrap_or("Delete no data")),
+                "{text}"
+            );
         }
     }
 }

@@ -82,7 +82,16 @@ impl WaitingRequest {
     ) -> WaitingRequest {
         let bytes = encoded_bytes(&work);
         let (sent_at, attempts, answered) = (None, 0, 0);
-        WaitingRequest { request, work, answered, bytes, deadline, sent_at, attempts, is_uncertain }
+        WaitingRequest {
+            request,
+            work,
+            answered,
+            bytes,
+            deadline,
+            sent_at,
+            attempts,
+            is_uncertain,
+        }
     }
 
     /// The error of a write that has no answer.
@@ -121,7 +130,10 @@ pub(crate) struct OwnRequest {
 impl Forwarding {
     /// `process` is a random number, different at each start.
     pub fn new(process: u64) -> Forwarding {
-        Forwarding { process, ..Forwarding::default() }
+        Forwarding {
+            process,
+            ..Forwarding::default()
+        }
     }
 
     /// The last entry of a write that was answered before this server had applied it. Its clients
@@ -150,12 +162,18 @@ impl Forwarding {
     }
 
     fn origin(&self, number: u64) -> Origin {
-        Origin { process: self.process, sequence: number, answered: self.answered() }
+        Origin {
+            process: self.process,
+            sequence: number,
+            answered: self.answered(),
+        }
     }
 
     /// All requests up to this number have an answer.
     fn answered(&self) -> u64 {
-        self.unanswered.first().map_or(self.last_number, |first| first - 1)
+        self.unanswered
+            .first()
+            .map_or(self.last_number, |first| first - 1)
     }
 
     /// Adds a request of a client, with the origin that a client agent gave it. Returns a refusal
@@ -170,7 +188,11 @@ impl Forwarding {
         let waiting = WaitingRequest::new(request, work, deadline, false);
         let bytes = self.waiting_bytes + waiting.bytes;
         if !Priority::of_work(&waiting.work).has_room(bytes, PENDING_BYTES_MAX) {
-            return Some(ClientAnswer::failed(request, &waiting.work, ClusterError::Overloaded));
+            return Some(ClientAnswer::failed(
+                request,
+                &waiting.work,
+                ClusterError::Overloaded,
+            ));
         }
         let origin = origin.unwrap_or_else(|| self.begin());
         self.insert(origin, waiting)
@@ -236,15 +258,28 @@ impl Forwarding {
         let own_answered = self.answered();
         let mut requests = Vec::new();
         for key in std::mem::take(&mut self.unsent) {
-            let Some(waiting) = self.waiting.get_mut(&key) else { continue };
+            let Some(waiting) = self.waiting.get_mut(&key) else {
+                continue;
+            };
             let (process, number) = key;
-            let answered = if process == self.process { own_answered } else { waiting.answered };
+            let answered = if process == self.process {
+                own_answered
+            } else {
+                waiting.answered
+            };
             waiting.sent_at = Some(now);
             waiting.attempts += 1;
             let remaining = waiting.deadline.saturating_sub(now).as_millis();
             let remaining_ms = u64::try_from(remaining).unwrap_or(u64::MAX);
             let work = waiting.work.clone();
-            requests.push(LeaderRequest { process, number, answered, term, remaining_ms, work });
+            requests.push(LeaderRequest {
+                process,
+                number,
+                answered,
+                term,
+                remaining_ms,
+                work,
+            });
         }
         requests
     }
@@ -260,7 +295,11 @@ impl Forwarding {
             origin: if process == self.process {
                 self.origin(sequence)
             } else {
-                Origin { process, sequence, answered: waiting.answered }
+                Origin {
+                    process,
+                    sequence,
+                    answered: waiting.answered,
+                }
             },
         });
         requests.collect()
@@ -268,7 +307,8 @@ impl Forwarding {
 
     /// Removes the write of an entry that this server applies now, if a client waits for it here.
     pub fn take(&mut self, origin: &Origin) -> Option<RequestId> {
-        self.remove((origin.process, origin.sequence)).map(|waiting| waiting.request)
+        self.remove((origin.process, origin.sequence))
+            .map(|waiting| waiting.request)
     }
 
     /// Processes an answer of the leader. Returns it for the client, unless the client must wait
@@ -331,7 +371,9 @@ impl Forwarding {
             return Vec::new();
         }
         let is_due = |came_at: Duration| is_stuck || came_at + OUTCOME_WAIT <= now;
-        let due = self.outcomes.extract_if(.., |_, (came_at, _)| is_due(*came_at));
+        let due = self
+            .outcomes
+            .extract_if(.., |_, (came_at, _)| is_due(*came_at));
         let answers = due.map(|((at, request), (_, outcome))| {
             self.answered_at = self.answered_at.max(at);
             ClientAnswer::Write(request, Ok(outcome))
@@ -355,10 +397,16 @@ impl Forwarding {
         let failed = failed.collect();
         let resend_after = |attempts: u32| {
             let doubled = RESEND_AFTER_IF_STUCK * (1 << attempts.saturating_sub(1).min(8));
-            if is_stuck { doubled.min(RESEND_AFTER) } else { RESEND_AFTER }
+            if is_stuck {
+                doubled.min(RESEND_AFTER)
+            } else {
+                RESEND_AFTER
+            }
         };
         let is_lost = |waiting: &WaitingRequest| {
-            waiting.sent_at.is_some_and(|at| at + resend_after(waiting.attempts) <= now)
+            waiting
+                .sent_at
+                .is_some_and(|at| at + resend_after(waiting.attempts) <= now)
         };
         let lost = self.waiting.iter().filter(|(_, waiting)| is_lost(waiting));
         self.unsent.extend(lost.map(|(key, _)| *key));
@@ -378,30 +426,61 @@ mod tests {
     fn a_full_queue_refuses_writes_but_no_renewals() {
         let (mut forwarding, deadline) = (Forwarding::new(1), Duration::from_secs(7));
         let value = bytes::Bytes::from(vec![0; PENDING_BYTES_MAX / 4]);
-        let set = || KvSet { key: "a".into(), value: value.clone(), flags: 0 };
+        let set = || KvSet {
+            key: "a".into(),
+            value: value.clone(),
+            flags: 0,
+        };
         let write = || LeaderWork::Write(Command::Kv(KvCommand::Set(set())), Source::Http.into());
         for number in 0..3 {
-            assert!(forwarding.add(RequestId(number), write(), None, deadline).is_none());
+            assert!(
+                forwarding
+                    .add(RequestId(number), write(), None, deadline)
+                    .is_none()
+            );
         }
         let refused = forwarding.add(RequestId(3), write(), None, deadline);
-        assert!(matches!(refused, Some(ClientAnswer::Write(_, Err(ClusterError::Overloaded)))));
+        assert!(matches!(
+            refused,
+            Some(ClientAnswer::Write(_, Err(ClusterError::Overloaded)))
+        ));
         let renewal = LeaderWork::Signal(Signal::SessionRenew(SessionId(uuid::Uuid::nil())));
-        assert!(forwarding.add(RequestId(4), renewal, None, deadline).is_none());
+        assert!(
+            forwarding
+                .add(RequestId(4), renewal, None, deadline)
+                .is_none()
+        );
         let requests = forwarding.take_unsent(Duration::from_secs(2));
-        let remaining: Vec<u64> = requests.iter().map(|request| request.remaining_ms).collect();
+        let remaining: Vec<u64> = requests
+            .iter()
+            .map(|request| request.remaining_ms)
+            .collect();
         assert_eq!(remaining, [5_000; 4]);
     }
 
     #[test]
     fn a_waiting_write_is_sent_again_after_twice_the_time() {
         let (mut forwarding, deadline) = (Forwarding::new(1), Duration::from_secs(7));
-        let set = KvSet { key: "a".into(), value: b"1".to_vec().into(), flags: 0 };
+        let set = KvSet {
+            key: "a".into(),
+            value: b"1".to_vec().into(),
+            flags: 0,
+        };
         let write = LeaderWork::Write(Command::Kv(KvCommand::Set(set)), Source::Http.into());
-        assert!(forwarding.add(RequestId(1), write, None, deadline).is_none());
+        assert!(
+            forwarding
+                .add(RequestId(1), write, None, deadline)
+                .is_none()
+        );
         let mut sent = Vec::new();
         for now in (0..6_900).step_by(100) {
             forwarding.tick(Duration::from_millis(now), true);
-            sent.extend(forwarding.take_unsent(Duration::from_millis(now)).iter().map(|_| now));
+            sent.extend(
+                forwarding
+                    .take_unsent(Duration::from_millis(now))
+                    .iter()
+                    .map(|_| now),
+            );
         }
         assert_eq!(sent, [0, 200, 600, 1_400, 3_000, 5_000]);
     }
@@ -409,14 +488,37 @@ mod tests {
     #[test]
     fn a_write_of_a_client_agent_keeps_its_origin_and_a_newer_copy_replaces_it() {
         let (mut forwarding, deadline) = (Forwarding::new(1), Duration::from_secs(7));
-        let set = KvSet { key: "a".into(), value: b"1".to_vec().into(), flags: 0 };
-        let write =
-            || LeaderWork::Write(Command::Kv(KvCommand::Set(set.clone())), Source::Http.into());
-        let origin = Origin { process: 9, sequence: 1, answered: 0 };
-        assert!(forwarding.add(RequestId(1), write(), None, deadline).is_none());
-        assert!(forwarding.add(RequestId(2), write(), Some(origin), deadline).is_none());
+        let set = KvSet {
+            key: "a".into(),
+            value: b"1".to_vec().into(),
+            flags: 0,
+        };
+        let write = || {
+            LeaderWork::Write(
+                Command::Kv(KvCommand::Set(set.clone())),
+                Source::Http.into(),
+            )
+        };
+        let origin = Origin {
+            process: 9,
+            sequence: 1,
+            answered: 0,
+        };
+        assert!(
+            forwarding
+                .add(RequestId(1), write(), None, deadline)
+                .is_none()
+        );
+        assert!(
+            forwarding
+                .add(RequestId(2), write(), Some(origin), deadline)
+                .is_none()
+        );
         let sent = forwarding.take_unsent(Duration::ZERO);
-        let keys: Vec<_> = sent.iter().map(|request| (request.process, request.number)).collect();
+        let keys: Vec<_> = sent
+            .iter()
+            .map(|request| (request.process, request.number))
+            .collect();
         assert_eq!(keys, [(1, 1), (9, 1)]);
         let replaced = forwarding.add(RequestId(3), write(), Some(origin), deadline);
         let lost = Err(ClusterError::LeadershipLost);

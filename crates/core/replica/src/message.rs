@@ -176,7 +176,9 @@ impl ServerMessage {
             MessageBody::Raft(raft) => raft.entries.as_slice(),
             _ => &[],
         };
-        let entry_bytes = entries.iter().map(|entry| ENTRY_HEAD_BYTES + entry.data.len());
+        let entry_bytes = entries
+            .iter()
+            .map(|entry| ENTRY_HEAD_BYTES + entry.data.len());
         let mut bytes = Vec::with_capacity(HEAD_BYTES + entry_bytes.sum::<usize>());
         bytes.push(FORMAT);
         tribune_state::codec::append(self, bytes)
@@ -235,16 +237,28 @@ mod tests {
             term: 3,
             log_term: 2,
             index: 300,
-            entries: vec![LogEntry { index: 301, term: 3, kind: 1, data }],
+            entries: vec![LogEntry {
+                index: 301,
+                term: 3,
+                kind: 1,
+                data,
+            }],
             ..RaftMessage::default()
         };
-        ServerMessage { from: 1, process: 5, to: 2, body: MessageBody::Raft(raft) }
+        ServerMessage {
+            from: 1,
+            process: 5,
+            to: 2,
+            body: MessageBody::Raft(raft),
+        }
     }
 
     #[test]
     fn messages_keep_their_bytes() {
         let golden = [
-            &[FORMAT, 1, 5, 2, 0, 0, 3, 2, 172, 2, 0, 0, 0, 0, 1, 173, 2, 3, 1, 4][..],
+            &[
+                FORMAT, 1, 5, 2, 0, 0, 3, 2, 172, 2, 0, 0, 0, 0, 1, 173, 2, 3, 1, 4,
+            ][..],
             b"data",
             &[0, 0],
         ];
@@ -255,9 +269,20 @@ mod tests {
     #[test]
     fn queries_and_requests_say_how_long_their_sender_waits() {
         let (query, remaining_ms) = (Bytes::from_static(b"query"), 2_000);
-        let request = QueryRequest { process: 1, number: 2, at: 3, remaining_ms, query };
+        let request = QueryRequest {
+            process: 1,
+            number: 2,
+            at: 3,
+            remaining_ms,
+            query,
+        };
         let body = MessageBody::Query(request);
-        let mut message = ServerMessage { from: 1, process: 5, to: 2, body };
+        let mut message = ServerMessage {
+            from: 1,
+            process: 5,
+            to: 2,
+            body,
+        };
         let golden = [&[FORMAT, 1, 5, 2, 6, 1, 2, 3, 208, 15, 5][..], b"query"].concat();
         assert_eq!(message.encode(), golden);
         assert_eq!(ServerMessage::decode(&golden), Ok(message.clone()));

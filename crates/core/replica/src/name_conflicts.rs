@@ -29,19 +29,31 @@ pub struct NameConflict {
 impl NameConflict {
     pub fn all(members: &Members) -> Vec<NameConflict> {
         let mut by_name = SortedMap::<&str, SortedMap<Uuid, Vec<_>>>::new();
-        for member in members.values().filter(|member| member.status == MemberStatus::Alive) {
+        for member in members
+            .values()
+            .filter(|member| member.status == MemberStatus::Alive)
+        {
             if let Some((name, cluster)) =
                 member.tags.get("dc").zip(ClusterTag::of(member).cluster())
             {
-                let servers = by_name.entry(name).or_default().entry(cluster.id).or_default();
+                let servers = by_name
+                    .entry(name)
+                    .or_default()
+                    .entry(cluster.id)
+                    .or_default();
                 servers.push((member.name.to_string(), member.address));
             }
         }
-        let shared = by_name.into_iter().filter(|(_, clusters)| clusters.len() > 1);
+        let shared = by_name
+            .into_iter()
+            .filter(|(_, clusters)| clusters.len() > 1);
         let conflicts = shared.map(|(name, clusters)| {
             let mut clusters = Vec::from_iter(clusters.into_values());
             clusters.order();
-            NameConflict { datacenter: name.to_owned(), clusters }
+            NameConflict {
+                datacenter: name.to_owned(),
+                clusters,
+            }
         });
         conflicts.collect()
     }
@@ -53,9 +65,16 @@ impl NameConflict {
 
 impl fmt::Display for NameConflict {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} separate clusters are named {:?}", self.clusters.len(), self.datacenter)?;
+        write!(
+            out,
+            "{} separate clusters are named {:?}",
+            self.clusters.len(),
+            self.datacenter
+        )?;
         for (number, servers) in self.clusters.iter().enumerate() {
-            let named = servers.iter().map(|(name, address)| format!("{name} at {}", address.ip()));
+            let named = servers
+                .iter()
+                .map(|(name, address)| format!("{name} at {}", address.ip()));
             let start = if number == 0 { ": one" } else { "; another" };
             write!(out, "{start} has {}", Vec::from_iter(named).join(", "))?;
         }
@@ -80,17 +99,37 @@ mod tests {
 
     /// The conflicts in a pool with two servers of the cluster `A` in `west`, and this one.
     fn conflicts(name: &str, status: MemberStatus, cluster: Option<&str>) -> Vec<String> {
-        let servers =
-            [("a.west", Alive, Some(A)), ("b.west", Alive, Some(A)), (name, status, cluster)];
+        let servers = [
+            ("a.west", Alive, Some(A)),
+            ("b.west", Alive, Some(A)),
+            (name, status, cluster),
+        ];
         let members = (1..).zip(servers).map(|(host, (name, status, cluster))| {
-            let tags =
-                [("dc", name.split_at(2).1)].into_iter().chain(cluster.map(|id| (CLUSTER, id)));
-            let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            let tags = [("dc", name.split_at(2).1)]
+                .into_iter()
+                .chain(cluster.map(|id| (CLUSTER, id)));
+            let tags = tags
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect();
             let (address, tags) = (([10, 0, 0, host], 8302).into(), Tags::new(&tags).unwrap());
-            let node = NodeDescription { name: name.into(), address, tags, versions: [0; 6] };
-            (node.name.clone(), Member { description: Arc::new(node), status })
+            let node = NodeDescription {
+                name: name.into(),
+                address,
+                tags,
+                versions: [0; 6],
+            };
+            (
+                node.name.clone(),
+                Member {
+                    description: Arc::new(node),
+                    status,
+                },
+            )
         });
-        NameConflict::all(&members.collect()).iter().map(ToString::to_string).collect()
+        NameConflict::all(&members.collect())
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     #[test]
@@ -114,7 +153,11 @@ mod tests {
             ("c.west", Alive, Some(&format!("{A} 1"))),
             ("c.east", Alive, Some(B)),
         ] {
-            assert_eq!(conflicts(name, status, cluster), [""; 0], "{name} {status:?} {cluster:?}");
+            assert_eq!(
+                conflicts(name, status, cluster),
+                [""; 0],
+                "{name} {status:?} {cluster:?}"
+            );
         }
     }
 }

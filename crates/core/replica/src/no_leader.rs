@@ -68,12 +68,18 @@ impl fmt::Display for NoLeaderCause {
                 "server {name:?} has data and a leader, which will add this server shortly. If \
                  that takes longer, the log of the leader says why"
             ),
-            NoLeaderCause::Obstacle(Obstacle::HasData { name, is_alive: true }) => write!(
+            NoLeaderCause::Obstacle(Obstacle::HasData {
+                name,
+                is_alive: true,
+            }) => write!(
                 out,
                 "server {name:?} has data but no majority: start its other servers again, or stop \
                  it and run `tribune recover` there. This server has no data, and will then join it"
             ),
-            NoLeaderCause::Obstacle(Obstacle::HasData { name, is_alive: false }) => write!(
+            NoLeaderCause::Obstacle(Obstacle::HasData {
+                name,
+                is_alive: false,
+            }) => write!(
                 out,
                 "server {name:?} has data and does not answer: start it again. If its data is \
                  lost, run `tribune force-leave {name}`, and the servers without data start a new \
@@ -89,7 +95,10 @@ impl fmt::Display for NoLeaderCause {
                 "bootstrap_expect is not set on any server: set it to the number of servers, such \
                  as 3, on all of them, or join the servers of a cluster with retry_join",
             ),
-            NoLeaderCause::Expectations { own: own_expect, others } => {
+            NoLeaderCause::Expectations {
+                own: own_expect,
+                others,
+            } => {
                 write!(
                     out,
                     "the servers have different values of bootstrap_expect: {own_expect} here"
@@ -113,7 +122,14 @@ impl fmt::Display for NoLeaderCause {
 /// The way out comes first: a log may cut long lines.
 impl fmt::Display for MissingVoters {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let MissingVoters { own: own_name, silent, gossiping, unwritable, empty, voters } = self;
+        let MissingVoters {
+            own: own_name,
+            silent,
+            gossiping,
+            unwritable,
+            empty,
+            voters,
+        } = self;
         let names = silent.iter().map(|(name, _)| name).chain(unwritable);
         let names: Vec<&str> = names.map(String::as_str).collect();
         let lost = empty.join(", ");
@@ -122,7 +138,10 @@ impl fmt::Display for MissingVoters {
             write!(out, "too many servers lost their data ({lost}): {recover}")?;
         } else if gossiping.is_empty() {
             let names = names.join(", ");
-            write!(out, "start {names} again or, if the data there is lost, {recover}")?;
+            write!(
+                out,
+                "start {names} again or, if the data there is lost, {recover}"
+            )?;
         } else {
             // They may have a leader among them. A recovery would then split the cluster.
             write!(
@@ -135,13 +154,20 @@ impl fmt::Display for MissingVoters {
         if !silent.is_empty() {
             write!(out, ". {} of {voters} servers do not answer", silent.len())?;
             for (at, (name, address)) in silent.iter().enumerate() {
-                write!(out, "{}{name} ({address})", if at == 0 { ": " } else { ", " })?;
+                write!(
+                    out,
+                    "{}{name} ({address})",
+                    if at == 0 { ": " } else { ", " }
+                )?;
             }
             out.write_str(". If they are running, check the network")?;
         }
         if !unwritable.is_empty() {
             let names = unwritable.join(", ");
-            write!(out, ". {names} cannot write the data directory: see the log there")?;
+            write!(
+                out,
+                ". {names} cannot write the data directory: see the log there"
+            )?;
         }
         if !empty.is_empty() && empty.len() * 2 < *voters {
             write!(out, ". {lost} lost the data, and will rejoin")?;
@@ -157,7 +183,9 @@ mod tests {
     #[test]
     fn missing_voters_are_named_with_the_way_out() {
         let check = |silent: &[&str], empty: &[&str], voters, expected: &str| {
-            let silent = silent.iter().map(|name| ((*name).to_owned(), format!("{name}:8300")));
+            let silent = silent
+                .iter()
+                .map(|name| ((*name).to_owned(), format!("{name}:8300")));
             let empty = empty.iter().map(|name| (*name).to_owned()).collect();
             let own_name = "s1".to_owned();
             let (silent, unwritable) = (silent.collect(), Vec::new());
@@ -194,7 +222,10 @@ mod tests {
             voters: 3,
         };
         let expected = "s2, s3 cannot write the data directory: see the log there";
-        assert_eq!(missing.to_string(), format!("start s2, s3 {or_lost}. {expected}"));
+        assert_eq!(
+            missing.to_string(),
+            format!("start s2, s3 {or_lost}. {expected}")
+        );
     }
 
     #[test]

@@ -66,7 +66,9 @@ impl Processes {
     /// The process of a server that was heard a short time ago.
     pub fn heard(&self, server: u64, now: Duration) -> Option<u64> {
         let known = self.accepted.get(&server);
-        known.filter(|known| now < known.heard_at + GONE_AFTER).map(|known| known.id)
+        known
+            .filter(|known| now < known.heard_at + GONE_AFTER)
+            .map(|known| known.id)
     }
 
     /// Processes an introduction, which another server may have passed on. False if the process has
@@ -100,14 +102,24 @@ impl Processes {
             silent.and_then(|server| self.accepted.remove(&server));
         }
         let address = address.to_owned();
-        self.accepted.insert(server, Process { id, address, heard_at: now, rival: None });
+        self.accepted.insert(
+            server,
+            Process {
+                id,
+                address,
+                heard_at: now,
+                rival: None,
+            },
+        );
     }
 
     /// Decides about the processes that wait.
     pub fn decide(&mut self, now: Duration) -> Vec<Rival> {
         let mut decided = Vec::new();
         for known in self.accepted.values_mut() {
-            let Some((since, hello)) = &known.rival else { continue };
+            let Some((since, hello)) = &known.rival else {
+                continue;
+            };
             if now >= known.heard_at + GONE_AFTER {
                 decided.push(Rival::Moved(hello.clone()));
             } else if known.heard_at >= *since + RIVAL_AFTER {
@@ -130,8 +142,16 @@ mod tests {
     const START: Duration = Duration::from_secs(100);
 
     fn hello(process: u64, address: &str) -> Hello {
-        let server = ServerRow { raft_id: 1, address: address.to_owned(), ..ServerRow::default() };
-        Hello { server, process, ..Hello::default() }
+        let server = ServerRow {
+            raft_id: 1,
+            address: address.to_owned(),
+            ..ServerRow::default()
+        };
+        Hello {
+            server,
+            process,
+            ..Hello::default()
+        }
     }
 
     /// The process 5 runs at the address "a".
@@ -145,7 +165,10 @@ mod tests {
     #[test]
     fn a_restarted_server_is_heard_at_once_and_its_earlier_process_no_more() {
         let mut processes = running();
-        assert!(!processes.introduce(&hello(6, "a"), false, START), "it may be an old message");
+        assert!(
+            !processes.introduce(&hello(6, "a"), false, START),
+            "it may be an old message"
+        );
         assert!(processes.introduce(&hello(6, "a"), true, START));
         assert!(processes.hear(1, 6, START));
         assert!(!processes.hear(1, 5, START));

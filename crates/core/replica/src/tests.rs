@@ -101,7 +101,9 @@ impl Rig {
     fn run(&mut self, mut inputs: Vec<Input>, sync: bool) {
         loop {
             let wall_ms = self.wall_offset_ms + u64::try_from(self.now.as_millis()).unwrap();
-            let effects = self.replica.step(self.now, wall_ms, std::mem::take(&mut inputs));
+            let effects = self
+                .replica
+                .step(self.now, wall_ms, std::mem::take(&mut inputs));
             for effect in effects {
                 match effect {
                     Effect::Append(batch) => {
@@ -112,7 +114,9 @@ impl Rig {
                         self.log.extend(batch.entries);
                         self.hard_state = batch.hard_state.unwrap_or(self.hard_state);
                         if sync {
-                            inputs.push(Input::Log(LogEvent::Appended { is_space_low: false }));
+                            inputs.push(Input::Log(LogEvent::Appended {
+                                is_space_low: false,
+                            }));
                         } else {
                             self.unsynced = true;
                         }
@@ -133,7 +137,12 @@ impl Rig {
     fn send(&mut self, command: Command, sync: bool) -> RequestId {
         self.next += 1;
         let request = RequestId(self.next);
-        let proposal = Proposal { request, command, write: Source::Http.into(), origin: None };
+        let proposal = Proposal {
+            request,
+            command,
+            write: Source::Http.into(),
+            origin: None,
+        };
         self.run(vec![Input::Propose(proposal)], sync);
         request
     }
@@ -156,9 +165,9 @@ impl Rig {
     fn value(&self, key: &str) -> Option<String> {
         let query = Query::Kv(KvQuery::Get(Key::from(key)));
         match self.replica.view().answer(&query, &Rights::All).body {
-            Body::Kv(tribune_state::kv::KvBody::Rows(rows)) => {
-                rows.first().map(|row| String::from_utf8_lossy(row.value()).into_owned())
-            }
+            Body::Kv(tribune_state::kv::KvBody::Rows(rows)) => rows
+                .first()
+                .map(|row| String::from_utf8_lossy(row.value()).into_owned()),
             _ => None,
         }
     }
@@ -173,7 +182,11 @@ impl Rig {
 }
 
 fn set(key: &str, value: &str) -> KvSet {
-    KvSet { key: Key::from(key), value: value.as_bytes().to_vec().into(), flags: 0 }
+    KvSet {
+        key: Key::from(key),
+        value: value.as_bytes().to_vec().into(),
+        flags: 0,
+    }
 }
 
 fn put(key: &str, value: &str) -> Command {
@@ -214,8 +227,16 @@ fn a_write_is_answered_only_after_its_batch_is_durable() {
     assert!(rig.replies.is_empty(), "not durable yet");
     assert_eq!(rig.value("a"), None, "and not rights");
     rig.unsynced = false;
-    rig.run(vec![Input::Log(LogEvent::Appended { is_space_low: false })], true);
-    assert_eq!(rig.replies.pop().map(|reply| reply.1), Some(Ok(Outcome::Flag(true))));
+    rig.run(
+        vec![Input::Log(LogEvent::Appended {
+            is_space_low: false,
+        })],
+        true,
+    );
+    assert_eq!(
+        rig.replies.pop().map(|reply| reply.1),
+        Some(Ok(Outcome::Flag(true)))
+    );
     assert_eq!(rig.value("a").as_deref(), Some("1"));
 }
 
@@ -242,7 +263,9 @@ fn a_restart_keeps_every_write_and_no_index_goes_back() {
         !caught_up(fresh.step(Duration::ZERO, 1, Vec::new())),
         "it showed a newer state before the restart"
     );
-    let durable = [Input::Log(LogEvent::Appended { is_space_low: false })];
+    let durable = [Input::Log(LogEvent::Appended {
+        is_space_low: false,
+    })];
     assert!(caught_up(fresh.step(Duration::ZERO, 1, durable)));
     assert!(fresh.view().at() > at);
     let again = start(rig.log.clone(), rig.hard_state);
@@ -255,17 +278,27 @@ fn a_restart_keeps_every_write_and_no_index_goes_back() {
 fn a_session_ends_when_it_is_not_renewed_and_leaves_a_lock_delay() {
     let mut rig = start(Vec::new(), HardState::default());
     rig.write(node("node1"));
-    let Outcome::SessionCreated(id) = rig.write(session(10_000)) else { panic!("a session") };
+    let Outcome::SessionCreated(id) = rig.write(session(10_000)) else {
+        panic!("a session")
+    };
     let lock = Command::Kv(KvCommand::Lock(set("lock", "x"), id.to_string()));
     assert_eq!(rig.write(lock), Outcome::Flag(true));
     rig.advance(Duration::from_secs(15));
     let request = RequestId(1000);
-    rig.run(vec![Input::Signal { request, signal: Signal::SessionRenew(id) }], true);
+    rig.run(
+        vec![Input::Signal {
+            request,
+            signal: Signal::SessionRenew(id),
+        }],
+        true,
+    );
     rig.advance(Duration::from_secs(15));
     assert_eq!(rig.sessions(), 1, "it was renewed");
     rig.advance(Duration::from_secs(6));
     assert_eq!(rig.sessions(), 0, "twice its time has passed");
-    let Outcome::SessionCreated(next) = rig.write(session(10_000)) else { panic!("a session") };
+    let Outcome::SessionCreated(next) = rig.write(session(10_000)) else {
+        panic!("a session")
+    };
     let lock = Command::Kv(KvCommand::Lock(set("lock", "y"), next.to_string()));
     assert_eq!(rig.write(lock.clone()), Outcome::Flag(false), "lock delay");
     rig.advance(Duration::from_secs(16));
@@ -274,11 +307,21 @@ fn a_session_ends_when_it_is_not_renewed_and_leaves_a_lock_delay() {
 
 #[test]
 fn the_catalog_follows_the_gossip_pool_within_a_second() {
-    let node = NodeRow { node: "server".into(), ..NodeRow::default() };
-    let registration =
-        Register { node, skip_node_update: false, service: None, checks: Vec::new() };
+    let node = NodeRow {
+        node: "server".into(),
+        ..NodeRow::default()
+    };
+    let registration = Register {
+        node,
+        skip_node_update: false,
+        service: None,
+        checks: Vec::new(),
+    };
     let mut rig = start_as(
-        ReplicaConfig { own: Some(registration), ..config() },
+        ReplicaConfig {
+            own: Some(registration),
+            ..config()
+        },
         Vec::new(),
         HardState::default(),
     );
@@ -305,10 +348,24 @@ fn the_catalog_follows_the_gossip_pool_within_a_second() {
             asks_for_standby: false,
         };
         let agents = [(agent.clone(), member)].into();
-        rig.run(vec![Input::Pool { agents, is_complete: true }], true);
+        rig.run(
+            vec![Input::Pool {
+                agents,
+                is_complete: true,
+            }],
+            true,
+        );
         rig.advance(Duration::from_secs(1));
-        let check = rig.replica.view().catalog().check(&agent, &SERF_HEALTH.into());
-        assert_eq!(check.map(|check| check.status.clone()), expected, "{status:?}");
+        let check = rig
+            .replica
+            .view()
+            .catalog()
+            .check(&agent, &SERF_HEALTH.into());
+        assert_eq!(
+            check.map(|check| check.status.clone()),
+            expected,
+            "{status:?}"
+        );
     }
 }
 
@@ -316,7 +373,9 @@ fn the_catalog_follows_the_gossip_pool_within_a_second() {
 fn a_session_whose_end_is_in_the_log_cannot_be_renewed() {
     let mut rig = start(Vec::new(), HardState::default());
     rig.write(node("node1"));
-    let Outcome::SessionCreated(id) = rig.write(session(10_000)) else { panic!("a session") };
+    let Outcome::SessionCreated(id) = rig.write(session(10_000)) else {
+        panic!("a session")
+    };
     rig.advance(Duration::from_millis(19_900));
     let request = RequestId(1000);
     while !rig.unsynced {
@@ -324,31 +383,56 @@ fn a_session_whose_end_is_in_the_log_cannot_be_renewed() {
         rig.run(Vec::new(), false);
     }
     assert_eq!(rig.sessions(), 1, "its end is not durable yet");
-    rig.run(vec![Input::Signal { request, signal: Signal::SessionRenew(id) }], false);
+    rig.run(
+        vec![Input::Signal {
+            request,
+            signal: Signal::SessionRenew(id),
+        }],
+        false,
+    );
     assert_eq!(rig.signalled, [Ok(SignalOutcome::NotFound)]);
     rig.unsynced = false;
-    rig.run(vec![Input::Log(LogEvent::Appended { is_space_low: false })], true);
+    rig.run(
+        vec![Input::Log(LogEvent::Appended {
+            is_space_low: false,
+        })],
+        true,
+    );
     assert_eq!(rig.sessions(), 0);
 }
 
 #[test]
 fn no_lock_is_granted_between_the_end_of_a_session_and_its_lock_delay() {
     let lock = |id: SessionId| Command::Kv(KvCommand::Lock(set("lock", "x"), id.to_string()));
-    let gone = Deregister { node: "node1".into(), ..Deregister::default() };
+    let gone = Deregister {
+        node: "node1".into(),
+        ..Deregister::default()
+    };
     for ends_by in ["destroy", "deregister", "transaction"] {
         let mut rig = start(Vec::new(), HardState::default());
         rig.write(node("node1"));
         rig.write(node("node2"));
-        let Outcome::SessionCreated(one) = rig.write(session(10_000)) else { panic!("a session") };
-        let Command::Session(SessionCommand::Create(mut other)) = session(10_000) else { panic!() };
+        let Outcome::SessionCreated(one) = rig.write(session(10_000)) else {
+            panic!("a session")
+        };
+        let Command::Session(SessionCommand::Create(mut other)) = session(10_000) else {
+            panic!()
+        };
         other.node = "node2".into();
         let other = Command::Session(SessionCommand::Create(other));
-        let Outcome::SessionCreated(two) = rig.write(other) else { panic!("a session") };
+        let Outcome::SessionCreated(two) = rig.write(other) else {
+            panic!("a session")
+        };
         assert_eq!(rig.write(lock(one)), Outcome::Flag(true));
         let end = match ends_by {
             "transaction" => {
-                let row = Box::new(NodeRow { node: "node1".into(), ..NodeRow::default() });
-                Command::Txn(TxnCommand { ops: vec![TxnOp::Node(Verb::Delete, row)] })
+                let row = Box::new(NodeRow {
+                    node: "node1".into(),
+                    ..NodeRow::default()
+                });
+                Command::Txn(TxnCommand {
+                    ops: vec![TxnOp::Node(Verb::Delete, row)],
+                })
             }
             "deregister" => Command::Catalog(CatalogCommand::Deregister(gone.clone())),
             _ => Command::Session(SessionCommand::Destroy(one)),
@@ -356,8 +440,17 @@ fn no_lock_is_granted_between_the_end_of_a_session_and_its_lock_delay() {
         rig.send(end, false);
         rig.send(lock(two), false);
         rig.unsynced = false;
-        rig.run(vec![Input::Log(LogEvent::Appended { is_space_low: false })], true);
-        assert_eq!(rig.replies[0].1, Ok(Outcome::Flag(false)), "the lock, before the end");
+        rig.run(
+            vec![Input::Log(LogEvent::Appended {
+                is_space_low: false,
+            })],
+            true,
+        );
+        assert_eq!(
+            rig.replies[0].1,
+            Ok(Outcome::Flag(false)),
+            "the lock, before the end"
+        );
         assert_eq!(rig.replies.drain(..).count(), 2);
         assert_eq!(rig.sessions(), 1);
         assert_eq!(rig.write(lock(two)), Outcome::Flag(false), "lock-delay");
@@ -370,19 +463,37 @@ fn the_rest_of_a_lock_delay_holds_after_a_restart_with_any_clock() {
     let mut rig = start(Vec::new(), HardState::default());
     rig.write(raise(LEVEL_MAX.0));
     rig.write(node("node1"));
-    let Outcome::SessionCreated(one) = rig.write(session(60_000)) else { panic!("a session") };
+    let Outcome::SessionCreated(one) = rig.write(session(60_000)) else {
+        panic!("a session")
+    };
     rig.write(lock(one));
     rig.write(Command::Session(SessionCommand::Destroy(one)));
     rig.advance(Duration::from_secs(10));
-    let Outcome::SessionCreated(two) = rig.write(session(60_000)) else { panic!("a session") };
+    let Outcome::SessionCreated(two) = rig.write(session(60_000)) else {
+        panic!("a session")
+    };
     let (mut bytes, mut snapshot) = (Vec::new(), tribune_state::Restore::default());
-    rig.replica.view().records().for_each(|record| record.put(&mut bytes));
+    rig.replica
+        .view()
+        .records()
+        .for_each(|record| record.put(&mut bytes));
     snapshot.load(&bytes).unwrap();
     let (store, term) = (snapshot.finish().unwrap(), rig.hard_state.term);
-    let members = Members { voters: vec![7], ..Members::default() };
-    let saved = RestoredState { store, term, members, ..RestoredState::default() };
+    let members = Members {
+        voters: vec![7],
+        ..Members::default()
+    };
+    let saved = RestoredState {
+        store,
+        term,
+        members,
+        ..RestoredState::default()
+    };
     for (restored, log) in [(RestoredState::default(), rig.log), (saved, Vec::new())] {
-        let later = ReplicaConfig { wall_ms: YEAR_MS, ..config() };
+        let later = ReplicaConfig {
+            wall_ms: YEAR_MS,
+            ..config()
+        };
         let mut rig = start_from(later, restored, log, rig.hard_state);
         rig.advance(Duration::from_secs(4));
         assert_eq!(rig.write(lock(two)), Outcome::Flag(false));
@@ -408,8 +519,14 @@ fn a_full_disk_refuses_writes_and_lets_deletes_through() {
     rig.write(put("a", "1"));
     rig.run(vec![Input::Log(LogEvent::Space { is_low: true })], true);
     rig.send(put("a", "2"), true);
-    assert_eq!(rig.replies.pop().map(|reply| reply.1), Some(Err(ClusterError::DiskFull)));
-    assert_eq!(rig.write(Command::Kv(KvCommand::Delete(Key::from("a")))), Outcome::Flag(true));
+    assert_eq!(
+        rig.replies.pop().map(|reply| reply.1),
+        Some(Err(ClusterError::DiskFull))
+    );
+    assert_eq!(
+        rig.write(Command::Kv(KvCommand::Delete(Key::from("a")))),
+        Outcome::Flag(true)
+    );
 }
 
 #[test]
@@ -417,7 +534,13 @@ fn an_entry_past_the_limit_is_refused_with_its_size() {
     let mut rig = start(Vec::new(), HardState::default());
     rig.send(put("a", &"x".repeat(ENTRY_BYTES_MAX)), true);
     let reply = rig.replies.pop().map(|reply| reply.1);
-    assert!(matches!(reply, Some(Err(ClusterError::TooLarge { limit: ENTRY_BYTES_MAX, .. }))));
+    assert!(matches!(
+        reply,
+        Some(Err(ClusterError::TooLarge {
+            limit: ENTRY_BYTES_MAX,
+            ..
+        }))
+    ));
 }
 
 #[test]
@@ -436,12 +559,15 @@ fn the_log_is_dropped_up_to_the_snapshot_before_the_newest() {
         while !inputs.is_empty() {
             for effect in rig.replica.step(rig.now, 1, std::mem::take(&mut inputs)) {
                 match effect {
-                    Effect::Append(_) => {
-                        inputs.push(Input::Log(LogEvent::Appended { is_space_low: false }))
-                    }
+                    Effect::Append(_) => inputs.push(Input::Log(LogEvent::Appended {
+                        is_space_low: false,
+                    })),
                     Effect::Snapshot(order) => {
                         ordered.push(order.index);
-                        inputs.push(Input::SnapshotSaved { index: order.index, bytes: 1 });
+                        inputs.push(Input::SnapshotSaved {
+                            index: order.index,
+                            bytes: 1,
+                        });
                     }
                     Effect::Compact { through } => compacted.push(through),
                     _ => {}
@@ -461,7 +587,9 @@ fn raise(level: u32) -> Command {
 fn the_level_rises_no_further_than_this_program_knows() {
     let mut rig = start(Vec::new(), HardState::default());
     let last = rig.log.len();
-    let Outcome::Refused(why) = rig.write(raise(LEVEL_MAX.0 + 1)) else { panic!("refused") };
+    let Outcome::Refused(why) = rig.write(raise(LEVEL_MAX.0 + 1)) else {
+        panic!("refused")
+    };
     assert_eq!(
         why.to_string(),
         "the level cannot rise: level 20 is above 19, the highest that this program knows"
@@ -477,13 +605,21 @@ fn a_log_that_a_later_program_has_written_stops_this_one() {
     let data = tribune_state::codec::encode_entry(&Stamp::default(), &raise(LEVEL_MAX.0 + 1));
     rig.log.last_mut().expect("an entry").data = data;
     let (hard_state, log) = (rig.hard_state, rig.log);
-    let replica = Replica::new(config(), Duration::ZERO, RestoredState::default(), hard_state, log);
+    let replica = Replica::new(
+        config(),
+        Duration::ZERO,
+        RestoredState::default(),
+        hard_state,
+        log,
+    );
     let mut replica = replica.expect("starts");
     let mut effects = replica.step(Duration::ZERO, 1, Vec::new());
     effects.extend(replica.step(
         Duration::ZERO,
         1,
-        [Input::Log(LogEvent::Appended { is_space_low: false })],
+        [Input::Log(LogEvent::Appended {
+            is_space_low: false,
+        })],
     ));
     let why = effects.iter().find_map(|effect| match effect {
         Effect::Stop(fatal) => Some(fatal.to_string()),
@@ -506,7 +642,10 @@ fn flood(rig: &mut Rig, count: usize) {
 }
 
 fn refused(rig: &mut Rig) -> Vec<ClusterError> {
-    rig.replies.drain(..).filter_map(|(_, result)| result.err()).collect()
+    rig.replies
+        .drain(..)
+        .filter_map(|(_, result)| result.err())
+        .collect()
 }
 
 #[test]
@@ -517,7 +656,12 @@ fn entries_that_are_not_durable_fit_into_the_ballast_and_are_all_written_later()
     assert!(rig.replica.state.log.consensus.unsynced_bytes() <= UNSYNCED_BYTES_MAX);
     assert!(rig.replies.is_empty());
     rig.unsynced = false;
-    rig.run(vec![Input::Log(LogEvent::Appended { is_space_low: false })], true);
+    rig.run(
+        vec![Input::Log(LogEvent::Appended {
+            is_space_low: false,
+        })],
+        true,
+    );
     assert_eq!(rig.replies.len(), 10);
     assert!(refused(&mut rig).is_empty());
     assert_eq!(rig.replica.state.log.consensus.unsynced_bytes(), 0);
@@ -530,8 +674,14 @@ fn on_a_full_disk_queued_writes_are_refused_and_deletes_continue() {
     flood(&mut rig, 10);
     let delete = rig.send(Command::Kv(KvCommand::Delete(Key::from("old"))), false);
     rig.unsynced = false;
-    rig.run(vec![Input::Log(LogEvent::Appended { is_space_low: true })], true);
-    let deleted = rig.replies.iter().any(|(request, result)| *request == delete && result.is_ok());
+    rig.run(
+        vec![Input::Log(LogEvent::Appended { is_space_low: true })],
+        true,
+    );
+    let deleted = rig
+        .replies
+        .iter()
+        .any(|(request, result)| *request == delete && result.is_ok());
     assert!(deleted);
     let errors = refused(&mut rig);
     assert!(errors.len() >= 7 && errors.iter().all(|error| *error == ClusterError::DiskFull));
@@ -542,14 +692,23 @@ fn on_a_full_disk_queued_writes_are_refused_and_deletes_continue() {
 fn while_an_append_waits_for_space_every_write_is_refused() {
     let mut rig = start(Vec::new(), HardState::default());
     flood(&mut rig, 3);
-    rig.run(vec![Input::Log(LogEvent::AppendWaits(Obstacle::Full))], false);
+    rig.run(
+        vec![Input::Log(LogEvent::AppendWaits(Obstacle::Full))],
+        false,
+    );
     let delete = Command::Kv(KvCommand::Delete(Key::from("flood/0")));
     rig.send(delete.clone(), false);
     let errors = refused(&mut rig);
     assert!(errors.contains(&ClusterError::DiskSpent), "{errors:?}");
     rig.unsynced = false;
-    rig.run(vec![Input::Log(LogEvent::Appended { is_space_low: true })], true);
-    assert!(refused(&mut rig).is_empty(), "the entries in the log are written");
+    rig.run(
+        vec![Input::Log(LogEvent::Appended { is_space_low: true })],
+        true,
+    );
+    assert!(
+        refused(&mut rig).is_empty(),
+        "the entries in the log are written"
+    );
     rig.send(delete, true);
     assert!(refused(&mut rig).is_empty());
 }
@@ -558,13 +717,24 @@ fn while_an_append_waits_for_space_every_write_is_refused() {
 fn a_write_that_only_a_removed_log_has_is_answered_at_once() {
     let mut rig = start(Vec::new(), HardState::default());
     flood(&mut rig, 1);
-    rig.run(vec![Input::Log(LogEvent::AppendWaits(Obstacle::Removed))], false);
+    rig.run(
+        vec![Input::Log(LogEvent::AppendWaits(Obstacle::Removed))],
+        false,
+    );
     let errors = refused(&mut rig);
     assert!(errors.contains(&ClusterError::Unsaved), "{errors:?}");
     // The files are back.
     rig.unsynced = false;
-    rig.run(vec![Input::Log(LogEvent::Appended { is_space_low: false })], true);
-    assert_eq!(rig.value("flood/0").map(|value| value.is_empty()), Some(false));
+    rig.run(
+        vec![Input::Log(LogEvent::Appended {
+            is_space_low: false,
+        })],
+        true,
+    );
+    assert_eq!(
+        rig.value("flood/0").map(|value| value.is_empty()),
+        Some(false)
+    );
     assert!(rig.replies.is_empty(), "nobody gets two answers");
 }
 
@@ -579,11 +749,19 @@ fn a_read_before_the_first_entry_of_a_term_is_answered_after_it() {
     )
     .expect("starts");
     let request = RequestId(1);
-    let mut effects =
-        replica.step(Duration::ZERO, 1, [Input::Read { request, query: Bytes::new() }]);
+    let mut effects = replica.step(
+        Duration::ZERO,
+        1,
+        [Input::Read {
+            request,
+            query: Bytes::new(),
+        }],
+    );
     let is_ready = |effect: &Effect| matches!(effect, Effect::ReadReady { result: Ok(_), .. });
     assert!(!effects.iter().any(is_ready), "nothing is committed yet");
-    let durable = Input::Log(LogEvent::Appended { is_space_low: false });
+    let durable = Input::Log(LogEvent::Appended {
+        is_space_low: false,
+    });
     effects = replica.step(Duration::ZERO, 1, [durable]);
     assert!(effects.iter().any(is_ready));
 }
@@ -600,9 +778,22 @@ fn a_read_that_no_quorum_confirms_is_refused_in_time() {
     .expect("starts");
     let request = RequestId(1);
     let mut now = Duration::ZERO;
-    let mut effects = replica.step(now, 1, [Input::Read { request, query: Bytes::new() }]);
+    let mut effects = replica.step(
+        now,
+        1,
+        [Input::Read {
+            request,
+            query: Bytes::new(),
+        }],
+    );
     while !effects.iter().any(|effect| {
-        matches!(effect, Effect::ReadReady { result: Err(ClusterError::NoLeader), .. })
+        matches!(
+            effect,
+            Effect::ReadReady {
+                result: Err(ClusterError::NoLeader),
+                ..
+            }
+        )
     }) {
         assert!(now < Duration::from_secs(10));
         now += TICK;
@@ -612,13 +803,27 @@ fn a_read_that_no_quorum_confirms_is_refused_in_time() {
 
 #[test]
 fn the_first_reads_of_a_new_cluster_find_its_server() {
-    let node = NodeRow { node: "s1".into(), address: "10.0.0.1".into(), ..NodeRow::default() };
-    let registration =
-        Register { node, skip_node_update: false, service: None, checks: Vec::new() };
-    let config = ReplicaConfig { own: Some(registration), ..config() };
+    let node = NodeRow {
+        node: "s1".into(),
+        address: "10.0.0.1".into(),
+        ..NodeRow::default()
+    };
+    let registration = Register {
+        node,
+        skip_node_update: false,
+        service: None,
+        checks: Vec::new(),
+    };
+    let config = ReplicaConfig {
+        own: Some(registration),
+        ..config()
+    };
     let mut replica = Replica::in_memory(config, Duration::ZERO).expect("starts");
     let request = RequestId(1);
-    let mut inputs = vec![Input::Read { request, query: Bytes::new() }];
+    let mut inputs = vec![Input::Read {
+        request,
+        query: Bytes::new(),
+    }];
     let mut now = Duration::ZERO;
     loop {
         let effects = replica.step(now, 1, std::mem::take(&mut inputs));
@@ -626,7 +831,9 @@ fn the_first_reads_of_a_new_cluster_find_its_server() {
         for effect in effects {
             match effect {
                 Effect::Append(_) => {
-                    inputs.push(Input::Log(LogEvent::Appended { is_space_low: false }));
+                    inputs.push(Input::Log(LogEvent::Appended {
+                        is_space_low: false,
+                    }));
                 }
                 Effect::Role(role) => {
                     let serves = role.caught_up || role.lease_until > now;
@@ -648,7 +855,14 @@ fn the_first_reads_of_a_new_cluster_find_its_server() {
 /// written these commands. Its `config_entries.bootstrap` has the entry `web`.
 fn meet_another_cluster(age: Duration, commands: Vec<Command>) {
     let bootstrap = EntryTables::of(&[entry("web", "{}").into()]);
-    meet_another_cluster_with(AutomaticEntries { bootstrap, are_copies: false }, age, commands);
+    meet_another_cluster_with(
+        AutomaticEntries {
+            bootstrap,
+            are_copies: false,
+        },
+        age,
+        commands,
+    );
 }
 
 fn meet_another_cluster_with(
@@ -657,16 +871,33 @@ fn meet_another_cluster_with(
     commands: Vec<Command>,
 ) {
     let name = NodeName::from("server");
-    let server = ServerRow { raft_id: 7, name, level: LEVEL_MAX, ..ServerRow::default() };
-    let hello = Some(Hello { server, ..Hello::default() });
+    let server = ServerRow {
+        raft_id: 7,
+        name,
+        level: LEVEL_MAX,
+        ..ServerRow::default()
+    };
+    let hello = Some(Hello {
+        server,
+        ..Hello::default()
+    });
     let registration = Some(on_server(Some(SERVER_SERVICE), SERF_HEALTH));
     let first = Some((uuid::Uuid::from_u128(1), root()));
-    let config = ReplicaConfig { hello, own: registration, first, automatic_entries, ..config() };
+    let config = ReplicaConfig {
+        hello,
+        own: registration,
+        first,
+        automatic_entries,
+        ..config()
+    };
     let mut rig = start_as(config, Vec::new(), HardState::default());
     rig.advance(age);
     for command in commands {
         let outcome = rig.write(command.clone());
-        assert!(!matches!(outcome, Outcome::Refused(_)), "{command:?}: {outcome:?}");
+        assert!(
+            !matches!(outcome, Outcome::Refused(_)),
+            "{command:?}: {outcome:?}"
+        );
     }
     let name = NodeName::from("other");
     let cluster = uuid::Uuid::from_u128(2).to_string().parse().expect("an id");
@@ -683,7 +914,13 @@ fn meet_another_cluster_with(
         cluster: ClusterTag::Of(cluster),
         disk: DiskHealth::Good,
     };
-    rig.run(vec![Input::Pool { agents: [(name, other)].into(), is_complete: true }], true);
+    rig.run(
+        vec![Input::Pool {
+            agents: [(name, other)].into(),
+            is_complete: true,
+        }],
+        true,
+    );
     rig.advance(Duration::from_secs(60));
 }
 
@@ -702,7 +939,10 @@ fn a_new_cluster_with_only_the_entries_of_its_files_ends_for_another_one() {
 #[test]
 #[should_panic(expected = "This server has to restart and join the other")]
 fn a_new_cluster_with_only_copied_entries_ends_for_another_one() {
-    let copies = AutomaticEntries { are_copies: true, ..AutomaticEntries::default() };
+    let copies = AutomaticEntries {
+        are_copies: true,
+        ..AutomaticEntries::default()
+    };
     meet_another_cluster_with(copies, Duration::from_secs(1), vec![put_entry("db", "{}")]);
 }
 
@@ -711,13 +951,35 @@ fn a_cluster_that_somebody_may_miss_never_ends_for_another_one() {
     let (young, old) = (Duration::from_secs(1), Duration::from_secs(11 * 60));
     let register =
         |registration: Register| Command::Catalog(CatalogCommand::Register(registration.into()));
-    let settings = AutopilotSettings { min_quorum: 3, ..AutopilotSettings::default() };
-    let autopilot = SystemCommand::Autopilot(AutopilotSet { settings, cas: None }.into());
+    let settings = AutopilotSettings {
+        min_quorum: 3,
+        ..AutopilotSettings::default()
+    };
+    let autopilot = SystemCommand::Autopilot(
+        AutopilotSet {
+            settings,
+            cas: None,
+        }
+        .into(),
+    );
     let (gates, source) = ([("gate".to_owned(), true)].into(), GateSource::Operator);
-    let gates = SystemCommand::FeatureGates(FeatureGatesSet { gates, source, cas: None }.into());
+    let gates = SystemCommand::FeatureGates(
+        FeatureGatesSet {
+            gates,
+            source,
+            cas: None,
+        }
+        .into(),
+    );
     for (age, commands) in [
         (old, Vec::new()),
-        (young, vec![put("a", "1"), Command::Kv(KvCommand::Delete(Key::from("a")))]),
+        (
+            young,
+            vec![
+                put("a", "1"),
+                Command::Kv(KvCommand::Delete(Key::from("a"))),
+            ],
+        ),
         (young, vec![node("other")]),
         (young, vec![register(on_server(Some("web"), SERF_HEALTH))]),
         (young, vec![register(on_server(None, "disk"))]),
@@ -744,7 +1006,10 @@ fn entry(name: &str, json: &str) -> EntryRow {
 }
 
 fn put_entry(name: &str, json: &str) -> Command {
-    let command = EntryCommand { put: vec![entry(name, json)], ..EntryCommand::default() };
+    let command = EntryCommand {
+        put: vec![entry(name, json)],
+        ..EntryCommand::default()
+    };
     Command::Entries(command.into())
 }
 
@@ -764,9 +1029,20 @@ fn on_server(service: Option<&str>, check: &str) -> Register {
         service: service.into(),
         ..ServiceRow::default()
     });
-    let checks = vec![CheckRow { id: check.into(), ..serf_health(name.clone(), true) }];
-    let node = NodeRow { node: name, ..NodeRow::default() };
-    Register { node, skip_node_update: false, service, checks }
+    let checks = vec![CheckRow {
+        id: check.into(),
+        ..serf_health(name.clone(), true)
+    }];
+    let node = NodeRow {
+        node: name,
+        ..NodeRow::default()
+    };
+    Register {
+        node,
+        skip_node_update: false,
+        service,
+        checks,
+    }
 }
 
 pub(crate) fn root() -> CaRoot {
@@ -805,8 +1081,16 @@ impl Rig {
 
     /// The pool has this many living servers of Consul, and nothing else.
     fn meet_consul_servers(&mut self, count: u8) {
-        let agents = (0..count).map(consul_server).map(|member| (member.name.clone(), member));
-        self.run(vec![Input::Pool { agents: agents.collect(), is_complete: true }], true);
+        let agents = (0..count)
+            .map(consul_server)
+            .map(|member| (member.name.clone(), member));
+        self.run(
+            vec![Input::Pool {
+                agents: agents.collect(),
+                is_complete: true,
+            }],
+            true,
+        );
     }
 }
 
@@ -831,7 +1115,10 @@ fn no_write_follows_a_standby_that_is_not_yet_committed() {
     let mut rig = Rig::at_highest_level();
     rig.send(change_mode(Mode::Standby), false);
     rig.send(put("a", "1"), false);
-    assert_eq!(rig.replies.pop().map(|reply| reply.1), Some(Err(ClusterError::Standby)));
+    assert_eq!(
+        rig.replies.pop().map(|reply| reply.1),
+        Some(Err(ClusterError::Standby))
+    );
 }
 
 #[test]
@@ -867,7 +1154,8 @@ fn a_cluster_with_data_pauses_only_while_consul_could_elect_a_leader() {
     for mode in [None, Some(Mode::Serving)] {
         let mut rig = Rig::at_highest_level();
         rig.write(put("a", "1"));
-        mode.into_iter().for_each(|mode| drop(rig.write(change_mode(mode))));
+        mode.into_iter()
+            .for_each(|mode| drop(rig.write(change_mode(mode))));
         for (servers, is_refused) in [(1, false), (2, true), (1, false)] {
             rig.meet_consul_servers(servers);
             assert_eq!(rig.refuses(put("a", "2")), is_refused, "{mode:?} {servers}");
@@ -884,11 +1172,22 @@ fn a_server_that_asks_for_standby_gets_it_only_without_data_and_without_a_mode()
         (Some(change_mode(Mode::Serving)), Some(Mode::Serving)),
     ] {
         let mut rig = Rig::at_highest_level();
-        earlier.into_iter().for_each(|command| drop(rig.write(command)));
-        let member =
-            PoolMember { program: Program::Tribune, asks_for_standby: true, ..consul_server(1) };
+        earlier
+            .into_iter()
+            .for_each(|command| drop(rig.write(command)));
+        let member = PoolMember {
+            program: Program::Tribune,
+            asks_for_standby: true,
+            ..consul_server(1)
+        };
         let agents = [(member.name.clone(), member)].into();
-        rig.run(vec![Input::Pool { agents, is_complete: true }], true);
+        rig.run(
+            vec![Input::Pool {
+                agents,
+                is_complete: true,
+            }],
+            true,
+        );
         assert_eq!(rig.replica.view().mode(), expected);
     }
 }
@@ -906,7 +1205,9 @@ fn a_cluster_with_only_a_prepared_query_is_not_new() {
 fn no_session_is_renewed_while_consul_may_give_its_locks_away() {
     let mut rig = Rig::at_highest_level();
     rig.write(node("node1"));
-    let Outcome::SessionCreated(id) = rig.write(session(10_000)) else { panic!("a session") };
+    let Outcome::SessionCreated(id) = rig.write(session(10_000)) else {
+        panic!("a session")
+    };
     for (mode, servers, expected) in [
         (Mode::Standby, 0, Ok(SignalOutcome::Done)),
         (Mode::Withdrawn, 0, Err(ClusterError::NoLeader)),
@@ -916,7 +1217,13 @@ fn no_session_is_renewed_while_consul_may_give_its_locks_away() {
         rig.write(change_mode(mode));
         rig.meet_consul_servers(servers);
         let signal = Signal::SessionRenew(id);
-        rig.run(vec![Input::Signal { request: RequestId(0), signal }], true);
+        rig.run(
+            vec![Input::Signal {
+                request: RequestId(0),
+                signal,
+            }],
+            true,
+        );
         assert_eq!(rig.signalled.pop(), Some(expected), "{mode:?} {servers}");
     }
 }
@@ -940,7 +1247,10 @@ fn a_jump_of_the_clock_is_reported_and_ages_nothing() {
         rig.leap(DAY);
         assert!(rig.replica.view().has_old_values("a"));
     }
-    assert_eq!(rig.jumps_ms, [YEAR_MS.cast_signed(), -YEAR_MS.cast_signed()]);
+    assert_eq!(
+        rig.jumps_ms,
+        [YEAR_MS.cast_signed(), -YEAR_MS.cast_signed()]
+    );
     rig.leap(89 * DAY);
     assert!(!rig.replica.view().has_old_values("a"), "it is 91 days old");
 }
@@ -950,7 +1260,14 @@ fn a_start_with_a_wrong_clock_ages_nothing() {
     let mut rig = Rig::at_highest_level();
     rig.write(put("a", "1"));
     rig.write(put("a", "2"));
-    let mut rig = start_as(ReplicaConfig { wall_ms: YEAR_MS, ..config() }, rig.log, rig.hard_state);
+    let mut rig = start_as(
+        ReplicaConfig {
+            wall_ms: YEAR_MS,
+            ..config()
+        },
+        rig.log,
+        rig.hard_state,
+    );
     rig.leap(TICK);
     rig.leap(DAY);
     assert!(rig.replica.view().has_old_values("a"));
@@ -961,8 +1278,12 @@ fn a_lock_delay_that_has_ended_does_not_return_after_a_restart() {
     let lock = |id: SessionId| Command::Kv(KvCommand::Lock(set("lock", "x"), id.to_string()));
     let mut rig = Rig::at_highest_level();
     rig.write(node("node1"));
-    let Outcome::SessionCreated(one) = rig.write(session(60_000)) else { panic!("a session") };
-    let Outcome::SessionCreated(two) = rig.write(session(60_000)) else { panic!("a session") };
+    let Outcome::SessionCreated(one) = rig.write(session(60_000)) else {
+        panic!("a session")
+    };
+    let Outcome::SessionCreated(two) = rig.write(session(60_000)) else {
+        panic!("a session")
+    };
     rig.write(lock(one));
     rig.write(Command::Session(SessionCommand::Destroy(one)));
     rig.advance(Duration::from_secs(16));
@@ -973,9 +1294,15 @@ fn a_lock_delay_that_has_ended_does_not_return_after_a_restart() {
 #[test]
 fn the_time_since_a_server_left_ignores_a_jump_of_the_clock() {
     let mut rig = Rig::at_highest_level();
-    let server = ServerRow { raft_id: 9, ..ServerRow::default() };
+    let server = ServerRow {
+        raft_id: 9,
+        ..ServerRow::default()
+    };
     rig.write(Command::System(SystemCommand::PutServer(Box::new(server))));
-    rig.write(Command::System(SystemCommand::Leave { raft_id: 9, reason: LeaveReason::Removed }));
+    rig.write(Command::System(SystemCommand::Leave {
+        raft_id: 9,
+        reason: LeaveReason::Removed,
+    }));
     rig.wall_offset_ms = YEAR_MS;
     rig.leap(TICK);
     rig.leap(2 * DAY);
@@ -991,19 +1318,33 @@ fn a_session_can_be_renewed_before_a_slow_leader_has_applied_it() {
     let mut rig = Rig::at_highest_level();
     rig.write(node("node1"));
     let id = SessionId(uuid::Uuid::from_u128(1));
-    let create = SessionCreate { id, node: "node1".into(), ..SessionCreate::default() };
-    let renew = || Input::Signal { request: RequestId(1000), signal: Signal::SessionRenew(id) };
+    let create = SessionCreate {
+        id,
+        node: "node1".into(),
+        ..SessionCreate::default()
+    };
+    let renew = || Input::Signal {
+        request: RequestId(1000),
+        signal: Signal::SessionRenew(id),
+    };
     rig.send(Command::Session(SessionCommand::Create(create)), false);
     rig.run(vec![renew()], false);
     rig.send(Command::Session(SessionCommand::Destroy(id)), false);
     rig.run(vec![renew()], false);
-    assert_eq!(rig.signalled, [Ok(SignalOutcome::Done), Ok(SignalOutcome::NotFound)]);
+    assert_eq!(
+        rig.signalled,
+        [Ok(SignalOutcome::Done), Ok(SignalOutcome::NotFound)]
+    );
 }
 
 #[test]
 fn a_restore_whose_agent_has_gone_is_cancelled_after_a_minute() {
     let mut rig = Rig::at_highest_level();
-    rig.write(Command::Backup(BackupCommand::Part { id: 1, offset: 0, bytes: Bytes::new() }));
+    rig.write(Command::Backup(BackupCommand::Part {
+        id: 1,
+        offset: 0,
+        bytes: Bytes::new(),
+    }));
     rig.wall_offset_ms = YEAR_MS;
     rig.advance(Duration::from_secs(59));
     assert!(rig.replica.view().restore_progress().is_some());

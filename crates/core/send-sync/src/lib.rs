@@ -47,7 +47,9 @@ use syn::{Data, DeriveInput, Error, parse_macro_input};
 #[proc_macro_derive(SendSync)]
 pub fn derive_send_sync(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
     let input = parse_macro_input!(input as DeriveInput);
-    expand(&input).unwrap_or_else(Error::into_compile_error).into()
+    expand(&input)
+        .unwrap_or_else(Error::into_compile_error)
+        .into()
 }
 
 fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
@@ -56,13 +58,17 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
         return Err(Error::new_spanned(name, "`SendSync` supports only structs"));
     };
     if !input.generics.params.is_empty() {
-        return Err(Error::new_spanned(name, "`SendSync` does not support generic parameters"));
+        return Err(Error::new_spanned(
+            name,
+            "`SendSync` does not support generic parameters",
+        ));
     }
 
     // These form a pattern such as `Node { port: field_0, name: field_1 }`.
     let members = data.fields.members();
-    let bindings: Vec<_> =
-        (0..data.fields.len()).map(|index| format_ident!("field_{index}")).collect();
+    let bindings: Vec<_> = (0..data.fields.len())
+        .map(|index| format_ident!("field_{index}"))
+        .collect();
 
     // SAFETY: `check_fields` is never called, but it compiles only if every field is `Send` and
     // `Sync`. The compiler would then implement both traits anyway. The pattern has no `..`, so it

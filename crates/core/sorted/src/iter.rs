@@ -18,7 +18,9 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
             self.entries = chunk.as_slice();
             self.chunks = chunks;
         }
-        let [(key, value), entries @ ..] = self.entries else { return None };
+        let [(key, value), entries @ ..] = self.entries else {
+            return None;
+        };
         self.entries = entries;
         Some((key, value))
     }
@@ -26,7 +28,10 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
 
 impl<K, V> Clone for Iter<'_, K, V> {
     fn clone(&self) -> Self {
-        Iter { entries: self.entries, chunks: self.chunks }
+        Iter {
+            entries: self.entries,
+            chunks: self.chunks,
+        }
     }
 }
 

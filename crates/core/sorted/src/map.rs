@@ -25,7 +25,10 @@ struct Position {
 
 impl<K, V> SortedMap<K, V> {
     pub const fn new() -> Self {
-        SortedMap { chunks: Vec::new(), len: 0 }
+        SortedMap {
+            chunks: Vec::new(),
+            len: 0,
+        }
     }
 
     pub fn len(&self) -> usize {
@@ -45,7 +48,9 @@ impl<K, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Ok(at) = self.search(key) else { return None };
+        let Ok(at) = self.search(key) else {
+            return None;
+        };
         Some(self.entry_at(at).1)
     }
 
@@ -53,7 +58,9 @@ impl<K, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Ok(at) = self.search(key) else { return None };
+        let Ok(at) = self.search(key) else {
+            return None;
+        };
         Some(self.entry_at(at))
     }
 
@@ -61,7 +68,9 @@ impl<K, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Ok(at) = self.search(key) else { return None };
+        let Ok(at) = self.search(key) else {
+            return None;
+        };
         Some(self.value_at_mut(at))
     }
 
@@ -79,7 +88,13 @@ impl<K, V> SortedMap<K, V> {
     /// Returns the last entry whose key is low enough. If `is_low` is true for a key, it must be
     /// true for all smaller keys.
     pub fn last_where(&self, is_low: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
-        let compare = |key: &K| if is_low(key) { Ordering::Less } else { Ordering::Greater };
+        let compare = |key: &K| {
+            if is_low(key) {
+                Ordering::Less
+            } else {
+                Ordering::Greater
+            }
+        };
         let (Ok(at) | Err(at)) = self.search_by(compare);
         let offset = at.offset.checked_sub(1)?;
         Some(self.entry_at(Position { offset, ..at }))
@@ -104,19 +119,29 @@ impl<K, V> SortedMap<K, V> {
         K: Ord,
     {
         let found = self.search::<K>(&key);
-        Entry { map: self, key, found }
+        Entry {
+            map: self,
+            key,
+            found,
+        }
     }
 
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
-        let Ok(mut at) = self.search(key) else { return None };
+        let Ok(mut at) = self.search(key) else {
+            return None;
+        };
         Some(self.remove_at(&mut at).1)
     }
 
     pub fn pop_first(&mut self) -> Option<(K, V)> {
-        if self.is_empty() { None } else { Some(self.remove_at(&mut Position::default())) }
+        if self.is_empty() {
+            None
+        } else {
+            Some(self.remove_at(&mut Position::default()))
+        }
     }
 
     pub fn retain(&mut self, mut is_kept: impl FnMut(&K, &mut V) -> bool) {
@@ -134,7 +159,10 @@ impl<K, V> SortedMap<K, V> {
     }
 
     pub fn iter(&self) -> Iter<'_, K, V> {
-        Iter { entries: &[], chunks: &self.chunks }
+        Iter {
+            entries: &[],
+            chunks: &self.chunks,
+        }
     }
 
     /// Iterates from a lower bound to the end of the map.
@@ -142,21 +170,30 @@ impl<K, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (Bound::Included(key) | Bound::Excluded(key)) = start else { return self.iter() };
+        let (Bound::Included(key) | Bound::Excluded(key)) = start else {
+            return self.iter();
+        };
         let at = match self.search(key) {
-            Ok(at) if matches!(start, Bound::Excluded(_)) => {
-                Position { offset: at.offset + 1, ..at }
-            }
+            Ok(at) if matches!(start, Bound::Excluded(_)) => Position {
+                offset: at.offset + 1,
+                ..at
+            },
             Ok(at) | Err(at) => at,
         };
         match &self.chunks[at.chunk..] {
-            [first, chunks @ ..] => Iter { entries: &first[at.offset..], chunks },
+            [first, chunks @ ..] => Iter {
+                entries: &first[at.offset..],
+                chunks,
+            },
             [] => self.iter(),
         }
     }
 
     pub fn iter_mut(&mut self) -> IterMut<'_, K, V> {
-        IterMut { entries: Default::default(), chunks: self.chunks.iter_mut() }
+        IterMut {
+            entries: Default::default(),
+            chunks: self.chunks.iter_mut(),
+        }
     }
 
     pub fn keys(&self) -> Keys<'_, K, V> {
@@ -189,7 +226,9 @@ impl<K, V> SortedMap<K, V> {
     /// A missing key between two chunks belongs at the end of the earlier one. So its offset is 0
     /// only if it is smaller than all keys.
     fn search_by(&self, compare: impl Fn(&K) -> Ordering) -> Result<Position, Position> {
-        let [_, later @ ..] = self.chunks.as_slice() else { return Err(Position::default()) };
+        let [_, later @ ..] = self.chunks.as_slice() else {
+            return Err(Position::default());
+        };
         let chunk = match bisect(later.len(), &|index| compare(&later[index].as_slice()[0].0)) {
             Ok(index) => index + 1,
             Err(index) => index,
@@ -221,11 +260,18 @@ impl<K, V> SortedMap<K, V> {
         } else if self.chunk_mut(at).len() == CHUNK_ENTRIES_MAX {
             // Keys often arrive in ascending order, which would leave every chunk half empty.
             let is_highest = at.chunk + 1 == self.chunks.len() && at.offset == CHUNK_ENTRIES_MAX;
-            let cut = if is_highest { CHUNK_ENTRIES_MAX } else { CHUNK_ENTRIES_MAX / 2 };
+            let cut = if is_highest {
+                CHUNK_ENTRIES_MAX
+            } else {
+                CHUNK_ENTRIES_MAX / 2
+            };
             let upper_part = self.chunk_mut(at).split_off(cut);
             self.chunks.insert(at.chunk + 1, upper_part);
             if at.offset >= cut {
-                at = Position { chunk: at.chunk + 1, offset: at.offset - cut };
+                at = Position {
+                    chunk: at.chunk + 1,
+                    offset: at.offset - cut,
+                };
             }
         }
         self.chunk_mut(at).insert(at.offset, (key, value));
@@ -271,7 +317,10 @@ impl<K, V> SortedMap<K, V> {
         while at.chunk < self.chunks.len() {
             let entries = self.chunk_mut(at).as_mut_slice();
             if at.offset == entries.len() {
-                at = Position { chunk: at.chunk + 1, offset: 0 };
+                at = Position {
+                    chunk: at.chunk + 1,
+                    offset: 0,
+                };
                 continue;
             }
             let (key, value) = &mut entries[at.offset];
@@ -338,7 +387,10 @@ impl<K, V> IntoIterator for SortedMap<K, V> {
     type IntoIter = IntoIter<K, V>;
 
     fn into_iter(self) -> IntoIter<K, V> {
-        IntoIter { entries: Vec::new().into_iter(), chunks: self.chunks.into_iter() }
+        IntoIter {
+            entries: Vec::new().into_iter(),
+            chunks: self.chunks.into_iter(),
+        }
     }
 }
 

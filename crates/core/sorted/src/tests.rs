@@ -71,15 +71,26 @@ fn chunk_lengths(map: &SortedMap<u32, u32>) -> Vec<usize> {
 
 fn check_chunk_lengths(map: &SortedMap<u32, u32>) {
     let lengths = chunk_lengths(map);
-    assert!(lengths.iter().all(|length| (1..=CHUNK_ENTRIES_MAX).contains(length)), "{lengths:?}");
+    assert!(
+        lengths
+            .iter()
+            .all(|length| (1..=CHUNK_ENTRIES_MAX).contains(length)),
+        "{lengths:?}"
+    );
     for neighbours in lengths.windows(2) {
-        assert!(neighbours[0] + neighbours[1] > CHUNK_ENTRIES_MAX / 2, "{lengths:?}");
+        assert!(
+            neighbours[0] + neighbours[1] > CHUNK_ENTRIES_MAX / 2,
+            "{lengths:?}"
+        );
     }
 }
 
 fn compare_at(key: u32, map: &SortedMap<u32, u32>, model: &BTreeMap<u32, u32>) {
     assert_eq!(map.get_key_value(&key), model.get_key_value(&key));
-    assert_eq!(map.last_where(|other| *other <= key), model.range(..=key).next_back());
+    assert_eq!(
+        map.last_where(|other| *other <= key),
+        model.range(..=key).next_back()
+    );
     for start in [Included(key), Excluded(key), Unbounded] {
         let expected = model.range((start, Unbounded));
         assert!(map.iter_from(start.as_ref()).take(2).eq(expected.take(2)));

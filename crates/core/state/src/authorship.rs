@@ -25,7 +25,10 @@ impl From<&Stamp> for Authorship {
             (None, Source::Server) => Author::Server,
             (None, Source::Http | Source::Agent) => Author::Unknown,
         };
-        Authorship { author, reason: stamp.reason.clone() }
+        Authorship {
+            author,
+            reason: stamp.reason.clone(),
+        }
     }
 }
 

@@ -16,7 +16,11 @@ pub struct Cache<K, V, const SIZE_MAX: usize> {
 
 impl<K, V, const SIZE_MAX: usize> Default for Cache<K, V, SIZE_MAX> {
     fn default() -> Self {
-        Cache { young: BTreeMap::new(), old: BTreeMap::new(), young_size: 0 }
+        Cache {
+            young: BTreeMap::new(),
+            old: BTreeMap::new(),
+            young_size: 0,
+        }
     }
 }
 
@@ -63,7 +67,10 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
 
     /// All values.
     pub fn values(&self) -> impl Iterator<Item = &V> {
-        self.young.values().chain(self.old.values()).map(|(value, _)| value)
+        self.young
+            .values()
+            .chain(self.old.values())
+            .map(|(value, _)| value)
     }
 }
 
@@ -81,6 +88,10 @@ mod tests {
         }
         assert_eq!(cache.find(&1, |value| Some(*value)), None);
         cache.insert(0, 51, 51);
-        assert_eq!(cache.find(&0, |value| Some(*value)), None, "no old value in its place");
+        assert_eq!(
+            cache.find(&0, |value| Some(*value)),
+            None,
+            "no old value in its place"
+        );
     }
 }

@@ -61,7 +61,10 @@ crate::codec::compile_once!(Command);
 pub fn may_write(have: Level, command: &Command) -> Result<(), Refusal> {
     let need = level_of(command);
     if need > have {
-        return Err(Refusal::Level { have: have.0, need: need.0 });
+        return Err(Refusal::Level {
+            have: have.0,
+            need: need.0,
+        });
     }
     if let Command::System(SystemCommand::Level(level)) = command {
         known(*level).map_err(Refusal::UnknownLevel)?;
@@ -93,7 +96,10 @@ fn level_of(command: &Command) -> Level {
         }
         Command::Prepared(_) | Command::Acl(acl::AclCommand::Copy(_)) => LEVEL_QUERIES,
         Command::Acl(_)
-        | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
+        | Command::Backup(BackupCommand::Finish {
+            scope: RestoreScope::Acl(_),
+            ..
+        }) => LEVEL_ACL,
         Command::Backup(_) => LEVEL_BACKUP,
         Command::Entries(_) | Command::Connect(ConnectCommand::Change(_)) => LEVEL_MESH,
         Command::History(HistoryCommand::PurgeDeleted { .. })

@@ -16,7 +16,10 @@ pub struct Deadlines<K> {
 
 impl<K> Default for Deadlines<K> {
     fn default() -> Deadlines<K> {
-        Deadlines { by_key: SortedMap::new(), by_time: SortedMap::new() }
+        Deadlines {
+            by_key: SortedMap::new(),
+            by_time: SortedMap::new(),
+        }
     }
 }
 
@@ -65,7 +68,9 @@ impl<K: Clone + Ord> Deadlines<K> {
 
     /// The entry that precedes another one. Without `next`, that is the last of all.
     fn last_before(&self, next: Option<&(Duration, K)>) -> Option<&(Duration, K)> {
-        let (entry, _) = self.by_time.last_where(|entry| next.is_none_or(|next| entry < next))?;
+        let (entry, _) = self
+            .by_time
+            .last_where(|entry| next.is_none_or(|next| entry < next))?;
         Some(entry)
     }
 }

@@ -104,7 +104,10 @@ pub struct UnknownLevel {
 /// If the level is above [`LEVEL_MAX`].
 pub fn known(level: Level) -> Result<(), UnknownLevel> {
     if level > LEVEL_MAX {
-        return Err(UnknownLevel { level: level.0, known: LEVEL_MAX.0 });
+        return Err(UnknownLevel {
+            level: level.0,
+            known: LEVEL_MAX.0,
+        });
     }
     Ok(())
 }

@@ -57,7 +57,9 @@ impl OtherFields {
             return T::default();
         }
         let members: Map<String, Value> = self.read();
-        let members = members.into_iter().map(|(name, value)| (format!("{prefix}{name}"), value));
+        let members = members
+            .into_iter()
+            .map(|(name, value)| (format!("{prefix}{name}"), value));
         // Through a string, since `from_value` compiles a second decoder for every nested type.
         let text = members.collect::<Value>().to_string();
         serde_json::from_slice(text.as_bytes()).unwrap_or_default()
@@ -75,13 +77,18 @@ pub struct TextMap(Arc<[(Box<str>, Box<str>)]>);
 impl TextMap {
     /// The text under a key.
     pub fn get(&self, key: &str) -> Option<&str> {
-        let at = self.0.binary_search_by(|(name, _)| name.as_ref().cmp(key)).ok()?;
+        let at = self
+            .0
+            .binary_search_by(|(name, _)| name.as_ref().cmp(key))
+            .ok()?;
         self.0.get(at).map(|(_, text)| text.as_ref())
     }
 
     /// The pairs, ascending by key.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> + Clone {
-        self.0.iter().map(|(key, text)| (key.as_ref(), text.as_ref()))
+        self.0
+            .iter()
+            .map(|(key, text)| (key.as_ref(), text.as_ref()))
     }
 
     /// True if there is no pair.
@@ -92,13 +99,19 @@ impl TextMap {
 
 impl From<BTreeMap<String, String>> for TextMap {
     fn from(map: BTreeMap<String, String>) -> TextMap {
-        TextMap(map.into_iter().map(|(key, text)| (key.into(), text.into())).collect())
+        TextMap(
+            map.into_iter()
+                .map(|(key, text)| (key.into(), text.into()))
+                .collect(),
+        )
     }
 }
 
 impl From<&TextMap> for BTreeMap<String, String> {
     fn from(map: &TextMap) -> BTreeMap<String, String> {
-        map.iter().map(|(key, text)| (key.to_owned(), text.to_owned())).collect_map()
+        map.iter()
+            .map(|(key, text)| (key.to_owned(), text.to_owned()))
+            .collect_map()
     }
 }
 
@@ -176,7 +189,12 @@ mod tests {
 
     #[test]
     fn equal_texts_are_shared() {
-        let map = || Some(TextMap::from(BTreeMap::from([("version".to_owned(), "1".to_owned())])));
+        let map = || {
+            Some(TextMap::from(BTreeMap::from([(
+                "version".to_owned(),
+                "1".to_owned(),
+            )])))
+        };
         let (mut value, other) = (map(), map());
         share_map(&mut value, other.as_ref());
         assert!(Arc::ptr_eq(&value.unwrap().0, &other.unwrap().0));

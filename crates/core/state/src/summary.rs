@@ -43,7 +43,10 @@ pub struct First<T> {
 
 impl<T> Default for First<T> {
     fn default() -> First<T> {
-        First { total: 0, rows: Vec::new() }
+        First {
+            total: 0,
+            rows: Vec::new(),
+        }
     }
 }
 
@@ -62,7 +65,10 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     let nodes = nodes.take(NODES_MAX).map(|node| NodeInfo {
         node: node.clone(),
         services: Vec::new(),
-        checks: catalog.checks_of(&node.node, &ServiceId::default()).cloned().collect(),
+        checks: catalog
+            .checks_of(&node.node, &ServiceId::default())
+            .cloned()
+            .collect(),
     });
     let instances = failing_first(
         || catalog.by_service.iter(),
@@ -71,24 +77,41 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     .filter(|row| filter.shows_instance(row))
     .take(INSTANCES_MAX);
     let instances = catalog.with_checks(instances);
-    let shown_keys =
-        || kv.scan(&Key::default()).filter(|row| filter.shows(Resource::Key, row.key()));
+    let shown_keys = || {
+        kv.scan(&Key::default())
+            .filter(|row| filter.shows(Resource::Key, row.key()))
+    };
     let keys = shown_keys().take(KEYS_MAX).map(|row| Key::from(row.key()));
     let mut summary = Summary {
         services: catalog.indexes.service_count(),
-        nodes: First { total: catalog.nodes.len(), rows: nodes.collect() },
-        instances: First { total: catalog.services.len(), rows: instances.collect() },
-        keys: First { total: kv.len(), rows: keys.collect() },
+        nodes: First {
+            total: catalog.nodes.len(),
+            rows: nodes.collect(),
+        },
+        instances: First {
+            total: catalog.services.len(),
+            rows: instances.collect(),
+        },
+        keys: First {
+            total: kv.len(),
+            rows: keys.collect(),
+        },
     };
     if !filter.shows_all(Resource::Key) {
         summary.keys.total = shown_keys().count();
     }
     if !filter.shows_whole_catalog() {
-        let shown = || catalog.all_services().filter(|row| filter.shows_instance(row));
+        let shown = || {
+            catalog
+                .all_services()
+                .filter(|row| filter.shows_instance(row))
+        };
         summary.instances.total = shown().count();
         summary.services = shown().map(|row| row.service.folded()).collect_set().len();
-        summary.nodes.total =
-            catalog.all_nodes().filter(|row| filter.shows(Resource::Node, &row.node)).count();
+        summary.nodes.total = catalog
+            .all_nodes()
+            .filter(|row| filter.shows(Resource::Node, &row.node))
+            .count();
     }
     summary
 }
@@ -97,5 +120,7 @@ fn failing_first<I: Iterator>(
     rows: impl Fn() -> I,
     fails: impl Fn(&I::Item) -> bool + Copy,
 ) -> impl Iterator<Item = I::Item> {
-    rows().filter(fails).chain(rows().filter(move |row| !fails(row)))
+    rows()
+        .filter(fails)
+        .chain(rows().filter(move |row| !fails(row)))
 }

@@ -41,7 +41,12 @@ impl View {
         at: LogIndex,
         chain: u64,
     ) -> View {
-        View { tables, journal, at, chain }
+        View {
+            tables,
+            journal,
+            at,
+            chain,
+        }
     }
 
     /// Answers a query from this state.
@@ -56,11 +61,20 @@ impl View {
             }
             _ => index,
         };
-        Answer { index, index_without_wait, at: self.at, body, is_filtered: filter.is_filtered() }
+        Answer {
+            index,
+            index_without_wait,
+            at: self.at,
+            body,
+            is_filtered: filter.is_filtered(),
+        }
     }
 
     fn rows(&self, query: &Query, rights: &Rights, filter: &RowFilter<'_>) -> (Index, Body) {
-        let (tables, too_costly) = (&*self.tables, Body::Catalog(catalog::CatalogBody::TooCostly));
+        let (tables, too_costly) = (
+            &*self.tables,
+            Body::Catalog(catalog::CatalogBody::TooCostly),
+        );
         match query {
             Query::Kv(query) => {
                 let (index, rows) = kv::answer(&tables.kv, query, filter);
@@ -78,23 +92,32 @@ impl View {
                 (index, Body::Catalog(catalog::body(tables, query, filter)))
             }
             Query::Txn(query) => (Index(1), Body::Txn(self.txn(query, rights, filter))),
-            Query::ConnectRoots => {
-                (tables.connect.index, Body::ConnectRoots(tables.connect.public_roots()))
-            }
+            Query::ConnectRoots => (
+                tables.connect.index,
+                Body::ConnectRoots(tables.connect.public_roots()),
+            ),
             Query::Coordinate(query) => {
                 let (index, mut rows) = coordinate::answer(&tables.coordinates, query);
                 rows.retain(|row| filter.shows(Resource::Node, &row.node));
                 (index, Body::Coordinate(rows))
             }
             Query::Acl(query) => acl::answer(&tables.acl, query, rights),
-            Query::Autopilot => {
-                (tables.system.index, Body::Autopilot(tables.settings.autopilot.clone()))
-            }
-            Query::System => (tables.system.index, Body::System(Box::new(system::info(tables)))),
-            Query::Summary => (Index(1), Body::Summary(Box::new(summary::summary(tables, filter)))),
-            Query::FeatureGates => {
-                (tables.system.index, Body::FeatureGates(tables.settings.feature_gates.clone()))
-            }
+            Query::Autopilot => (
+                tables.system.index,
+                Body::Autopilot(tables.settings.autopilot.clone()),
+            ),
+            Query::System => (
+                tables.system.index,
+                Body::System(Box::new(system::info(tables))),
+            ),
+            Query::Summary => (
+                Index(1),
+                Body::Summary(Box::new(summary::summary(tables, filter))),
+            ),
+            Query::FeatureGates => (
+                tables.system.index,
+                Body::FeatureGates(tables.settings.feature_gates.clone()),
+            ),
             Query::BackupSchedule => (Index(1), Body::BackupSchedule(self.backup_schedule())),
             Query::TxnBytes(query) => {
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
@@ -124,14 +147,21 @@ impl View {
             Query::Entries(query) => config_entry::answer(tables, query, filter),
             Query::Trust => (tables.connect.index, Body::Trust(self.trust())),
             Query::Copies(query) => copies::answer(self, query, rights),
-            Query::SignOnMethods => {
-                (tables.acl.index(), Body::SignOnMethods(tables.acl.sign_on_methods()))
-            }
+            Query::SignOnMethods => (
+                tables.acl.index(),
+                Body::SignOnMethods(tables.acl.sign_on_methods()),
+            ),
         }
     }
 
     fn past(&self, query: &history::HistoryQuery, filter: &RowFilter<'_>) -> Body {
-        Body::History(history::answer(&self.tables, &self.journal, self.index(), query, filter))
+        Body::History(history::answer(
+            &self.tables,
+            &self.journal,
+            self.index(),
+            query,
+            filter,
+        ))
     }
 
     fn txn(
@@ -183,10 +213,18 @@ impl View {
 
     /// The indexes of a query's answer, where they are cheaper to find than the answer.
     pub fn indexes(&self, query: &Query) -> Option<ReadIndexes> {
-        let Query::Catalog(query) = query else { return None };
+        let Query::Catalog(query) = query else {
+            return None;
+        };
         let ReadIndexes { answer, change } = catalog::indexes(&self.tables.catalog, query);
-        let index_min = self.tables.index_min().max(gateways::index(&self.tables, query));
-        Some(ReadIndexes { answer: answer.max(index_min), change: change.max(index_min) })
+        let index_min = self
+            .tables
+            .index_min()
+            .max(gateways::index(&self.tables, query));
+        Some(ReadIndexes {
+            answer: answer.max(index_min),
+            change: change.max(index_min),
+        })
     }
 
     /// The position of the last entry in it.
@@ -232,7 +270,11 @@ impl View {
 
     /// The restore that is under way.
     pub fn restore_progress(&self) -> Option<&backup::RestoreProgress> {
-        self.tables.backup.staged.as_ref().map(|staged| &staged.progress)
+        self.tables
+            .backup
+            .staged
+            .as_ref()
+            .map(|staged| &staged.progress)
     }
 
     /// The chain hash after that entry.
@@ -250,7 +292,8 @@ impl View {
 
     /// True if the history holds an old value of a key with this prefix.
     pub fn has_old_values(&self, prefix: &str) -> bool {
-        self.history().has_old_values(&history::KeyOrPrefix::prefix(prefix))
+        self.history()
+            .has_old_values(&history::KeyOrPrefix::prefix(prefix))
     }
 
     pub(crate) fn journal(&self) -> &FeedJournal {
@@ -301,7 +344,8 @@ impl View {
 
     /// A copy of keys that has seen this write has all purges and limits of their history.
     pub fn last_erasure(&self) -> copies::EpochIndex {
-        self.copies().own_write(RowFamily::Keys, self.copies().erased_at)
+        self.copies()
+            .own_write(RowFamily::Keys, self.copies().erased_at)
     }
 
     /// True if the history keeps no old values of this key.
@@ -315,7 +359,9 @@ impl View {
 
     /// Moves whenever a node, a service or a check changes.
     pub fn catalog_index(&self) -> Index {
-        listing::ListSource::Catalog.index(&self.tables).max(self.tables.index_min())
+        listing::ListSource::Catalog
+            .index(&self.tables)
+            .max(self.tables.index_min())
     }
 
     /// The instances of each service by their health. This walks the whole catalog.
@@ -357,7 +403,11 @@ impl View {
 
     /// The settings of autopilot; none in a new cluster.
     pub fn autopilot(&self) -> Option<&system::AutopilotSettings> {
-        self.tables.settings.autopilot.as_ref().map(|row| &row.settings)
+        self.tables
+            .settings
+            .autopilot
+            .as_ref()
+            .map(|row| &row.settings)
     }
 
     /// The feature gates; none until all servers know them.
@@ -386,17 +436,26 @@ impl View {
 
     /// The servers that have not left the cluster, and are not about to.
     pub fn current_servers(&self) -> impl Iterator<Item = &system::ServerRow> {
-        self.servers().filter(|row| self.left_server(row.raft_id).is_none())
+        self.servers()
+            .filter(|row| self.left_server(row.raft_id).is_none())
     }
 
     /// The servers that have left the cluster or are about to, by Raft id.
     pub fn left_servers(&self) -> impl Iterator<Item = &system::LeftServer> {
-        self.tables.members.left_servers.values().map(|left| &**left)
+        self.tables
+            .members
+            .left_servers
+            .values()
+            .map(|left| &**left)
     }
 
     /// The server with a Raft id, if it has left or is about to.
     pub fn left_server(&self, raft_id: u64) -> Option<&system::LeftServer> {
-        self.tables.members.left_servers.get(&raft_id).map(|left| &**left)
+        self.tables
+            .members
+            .left_servers
+            .get(&raft_id)
+            .map(|left| &**left)
     }
 
     /// The outcome of a write that was already applied; none if it is new, or very old.
@@ -408,7 +467,11 @@ impl View {
     /// written without holding it in memory.
     pub fn records(&self) -> impl Iterator<Item = SnapshotRecord> {
         let records = codec::record_count(&self.tables) as u64;
-        let header = Header { at: self.at, chain: self.chain, records };
+        let header = Header {
+            at: self.at,
+            chain: self.chain,
+            records,
+        };
         std::iter::once(Record::Header(header))
             .chain(codec::records(&self.tables))
             .map(SnapshotRecord)

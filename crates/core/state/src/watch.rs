@@ -89,7 +89,12 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
             wake(Topic::Nodes);
             wake(Topic::Node(node.folded()));
         }
-        Event::Service { node, service, removed, .. } => {
+        Event::Service {
+            node,
+            service,
+            removed,
+            ..
+        } => {
             if *removed {
                 wake(Topic::ServiceRemoved);
             }

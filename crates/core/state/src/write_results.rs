@@ -65,25 +65,36 @@ pub(crate) struct WriteResult {
 impl WriteResults {
     /// The outcome of a write that must not be applied again; none for a new write.
     pub fn get(&self, origin: &Origin) -> Option<Outcome> {
-        let Origin { process, sequence, .. } = *origin;
+        let Origin {
+            process, sequence, ..
+        } = *origin;
         if let Some(result) = self.results.get(&(process, sequence)) {
             return Some(Outcome::clone(&result.outcome));
         }
-        let is_known =
-            self.processes.get(&process).is_some_and(|results| results.contains(sequence));
+        let is_known = self
+            .processes
+            .get(&process)
+            .is_some_and(|results| results.contains(sequence));
         is_known.then_some(Outcome::Refused(Refusal::ResultUnknown))
     }
 
     /// Takes note of a write before it is applied: its process needs no results of answered writes.
     pub fn begin(&mut self, at: LogIndex, origin: &Origin) {
-        let Origin { process: id, answered, .. } = *origin;
+        let Origin {
+            process: id,
+            answered,
+            ..
+        } = *origin;
         let process = self.processes.entry(id).or_default();
         process.last_write = at;
         process.answered = process.answered.max(answered);
         process.dropped.retain(|(_, last)| *last > answered);
         self.remove_through(id, answered);
         if self.processes.len() > PROCESSES_MAX {
-            let by_age = self.processes.iter().map(|(id, process)| (process.last_write, *id));
+            let by_age = self
+                .processes
+                .iter()
+                .map(|(id, process)| (process.last_write, *id));
             let mut by_age: Vec<(LogIndex, u64)> = by_age.collect();
             by_age.order();
             for (_, oldest) in by_age.into_iter().take(PROCESSES_DROPPED) {
@@ -99,9 +110,17 @@ impl WriteResults {
         if result_bytes(outcome) > RESULTS_BYTES_MAX {
             return self.mark_dropped(id);
         }
-        self.load(id, WriteResult { at, outcome: Arc::new(outcome.clone()) });
+        self.load(
+            id,
+            WriteResult {
+                at,
+                outcome: Arc::new(outcome.clone()),
+            },
+        );
         while self.bytes > RESULTS_BYTES_MAX {
-            let Some(&(_, oldest)) = self.by_age.get_min() else { return };
+            let Some(&(_, oldest)) = self.by_age.get_min() else {
+                return;
+            };
             self.remove(oldest);
             self.mark_dropped(oldest);
         }
@@ -185,10 +204,19 @@ mod tests {
 
     /// An outcome of about this size; clones share it.
     fn outcome(mib: usize) -> Outcome {
-        let row =
-            KvRow::new(Tenancy::default(), b"k", &vec![0; mib << 20], 0, Lock::default(), Index(1));
+        let row = KvRow::new(
+            Tenancy::default(),
+            b"k",
+            &vec![0; mib << 20],
+            0,
+            Lock::default(),
+            Index(1),
+        );
         let results = vec![TxnResult::Kv(row.into())];
-        Outcome::Txn(Box::new(TxnOutcome { results, ..TxnOutcome::default() }))
+        Outcome::Txn(Box::new(TxnOutcome {
+            results,
+            ..TxnOutcome::default()
+        }))
     }
 
     #[derive(Default)]
@@ -200,13 +228,21 @@ mod tests {
     impl World {
         fn write(&mut self, process: u64, sequence: u64, outcome: &Outcome) {
             self.at += 1;
-            let origin = Origin { process, sequence, answered: 0 };
+            let origin = Origin {
+                process,
+                sequence,
+                answered: 0,
+            };
             self.results.begin(LogIndex(self.at), &origin);
             self.results.add(LogIndex(self.at), &origin, outcome);
         }
 
         fn get(&self, process: u64, sequence: u64) -> Option<Outcome> {
-            self.results.get(&Origin { process, sequence, answered: 0 })
+            self.results.get(&Origin {
+                process,
+                sequence,
+                answered: 0,
+            })
         }
     }
 
@@ -222,7 +258,11 @@ mod tests {
         assert_eq!(world.get(1, 3), None, "never applied");
         world.write(2, 2, &outcome(16));
         assert_eq!(world.get(2, 2), UNKNOWN, "larger than the limit");
-        assert_eq!(world.get(2, 1), Some(large), "nothing else is dropped for it");
+        assert_eq!(
+            world.get(2, 1),
+            Some(large),
+            "nothing else is dropped for it"
+        );
         assert!(world.results.bytes <= RESULTS_BYTES_MAX);
     }
 
@@ -243,8 +283,15 @@ mod tests {
         }
         world.write(1, u64::MAX, &Outcome::Done);
         world.write(0, 1, &Outcome::Done);
-        assert_eq!((world.get(1, 1), world.get(2, 1)), (UNKNOWN, None), "2 is the least recent");
-        assert_eq!(world.results.processes.len(), PROCESSES_MAX + 1 - PROCESSES_DROPPED);
+        assert_eq!(
+            (world.get(1, 1), world.get(2, 1)),
+            (UNKNOWN, None),
+            "2 is the least recent"
+        );
+        assert_eq!(
+            world.results.processes.len(),
+            PROCESSES_MAX + 1 - PROCESSES_DROPPED
+        );
     }
 
     proptest! {

@@ -39,7 +39,10 @@ enum BallastState {
 impl Ballast {
     /// A ballast that does not exist yet. With 0 `bytes`, it never will.
     pub fn new(bytes: u64) -> Ballast {
-        Ballast { bytes, state: BallastState::Absent }
+        Ballast {
+            bytes,
+            state: BallastState::Absent,
+        }
     }
 
     /// Finds the ballast of an existing log. If the file is missing or incomplete, tries to create
@@ -147,7 +150,10 @@ mod tests {
         assert_eq!((ballast.is_space_low(), disk.used_bytes()), (true, 0));
         disk.set_capacity(Some(BALLAST_BYTES + HEADROOM_BYTES));
         ballast.restore(&mut disk).unwrap();
-        assert_eq!((ballast.is_space_low(), disk.used_bytes()), (false, BALLAST_BYTES));
+        assert_eq!(
+            (ballast.is_space_low(), disk.used_bytes()),
+            (false, BALLAST_BYTES)
+        );
     }
 
     #[test]
@@ -168,7 +174,10 @@ mod tests {
             let ballast = Ballast::reopen(&mut disk, BALLAST_BYTES).unwrap();
             assert!(!ballast.is_space_low());
             assert_eq!(disk.read(NAME, 0, MARK.len()).unwrap() == MARK, is_replaced);
-            assert_eq!((disk.list().unwrap().len(), disk.used_bytes()), (1, BALLAST_BYTES));
+            assert_eq!(
+                (disk.list().unwrap().len(), disk.used_bytes()),
+                (1, BALLAST_BYTES)
+            );
         }
     }
 
@@ -176,12 +185,24 @@ mod tests {
     fn reopening_finds_low_space_again_after_a_restart() {
         let mut disk = CrashDisk::default();
         Ballast::new(BALLAST_BYTES).restore(&mut disk).unwrap();
-        assert!(!Ballast::reopen(&mut disk, BALLAST_BYTES).unwrap().is_space_low());
+        assert!(
+            !Ballast::reopen(&mut disk, BALLAST_BYTES)
+                .unwrap()
+                .is_space_low()
+        );
         disk.remove(NAME).unwrap();
         disk.set_capacity(Some(10));
-        assert!(Ballast::reopen(&mut disk, BALLAST_BYTES).unwrap().is_space_low());
+        assert!(
+            Ballast::reopen(&mut disk, BALLAST_BYTES)
+                .unwrap()
+                .is_space_low()
+        );
         disk.set_capacity(None);
-        assert!(!Ballast::reopen(&mut disk, BALLAST_BYTES).unwrap().is_space_low());
+        assert!(
+            !Ballast::reopen(&mut disk, BALLAST_BYTES)
+                .unwrap()
+                .is_space_low()
+        );
         assert_eq!(disk.list().unwrap(), [NAME]);
     }
 }

@@ -67,7 +67,11 @@ pub enum DiskError {
     #[error("file {name:?} already exists")]
     Exists { name: String },
     #[error("{call} of {name:?} failed: {text}")]
-    Io { call: &'static str, name: String, text: String },
+    Io {
+        call: &'static str,
+        name: String,
+        text: String,
+    },
     #[error("sync of {name:?} failed, earlier writes to it may be lost: {text}")]
     SyncFailed { name: String, text: String },
 }

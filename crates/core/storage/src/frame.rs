@@ -93,7 +93,8 @@ pub(crate) fn body_bytes(entries: &[LogEntry]) -> Option<usize> {
         return Some(0);
     }
     let bytes = entries.iter().try_fold(8usize, |sum, entry| {
-        sum.checked_add(ENTRY_HEADER_BYTES)?.checked_add(entry.data.len())
+        sum.checked_add(ENTRY_HEADER_BYTES)?
+            .checked_add(entry.data.len())
     })?;
     let padded = bytes.checked_next_multiple_of(FRAME_ALIGN_BYTES)?;
     (padded <= BODY_BYTES_MAX).then_some(padded)
@@ -124,7 +125,9 @@ pub(crate) fn encode(
     let seed = crc_seed(location);
     let body_crc = crc32c::crc32c_append(seed, out.get(body_start..)?);
 
-    let (covered, header_crc) = out.get_mut(start..body_start)?.split_last_chunk_mut::<4>()?;
+    let (covered, header_crc) = out
+        .get_mut(start..body_start)?
+        .split_last_chunk_mut::<4>()?;
     // Each `put` advances `header`, while `covered` still spans all bytes before the checksum.
     let mut header = &mut *covered;
     header.put_slice(&MARKER);
@@ -163,7 +166,9 @@ pub(crate) fn decode_header(bytes: &[u8], location: FrameLocation) -> HeaderRead
 fn checked_header(header: &[u8], location: FrameLocation) -> Option<(u8, FrameHeader)> {
     let (covered, crc) = header.split_last_chunk()?;
     let is_valid = u32::from_le_bytes(*crc) == salted_crc(location, covered);
-    read_header(covered.get(MARKER.len()..)?).ok().filter(|_| is_valid)
+    read_header(covered.get(MARKER.len()..)?)
+        .ok()
+        .filter(|_| is_valid)
 }
 
 fn read_header(mut bytes: &[u8]) -> Result<(u8, FrameHeader), TryGetError> {
@@ -174,12 +179,33 @@ fn read_header(mut bytes: &[u8]) -> Result<(u8, FrameHeader), TryGetError> {
     let entry_count = bytes.try_get_u32_le()?;
     let mut next = || bytes.try_get_u64_le();
     let number = next()?;
-    let synced = Position { segment: next()?, offset: next()? };
-    let hard_state = HardState { term: next()?, vote: next()?, commit: next()? };
+    let synced = Position {
+        segment: next()?,
+        offset: next()?,
+    };
+    let hard_state = HardState {
+        term: next()?,
+        vote: next()?,
+        commit: next()?,
+    };
     let floor_index = next()?;
     let body_crc = bytes.try_get_u32_le()?;
-    let meta = FrameMeta { flags, number, synced, hard_state, floor_index };
-    Ok((version, FrameHeader { meta, body_bytes, entry_count, body_crc }))
+    let meta = FrameMeta {
+        flags,
+        number,
+        synced,
+        hard_state,
+        floor_index,
+    };
+    Ok((
+        version,
+        FrameHeader {
+            meta,
+            body_bytes,
+            entry_count,
+            body_crc,
+        },
+    ))
 }
 
 /// Reads the entries after a valid header; none if they are damaged or incomplete. `bytes` begins
@@ -206,7 +232,12 @@ pub(crate) fn decode_body(
         let kind = rest.try_get_u8().ok()?;
         let len = to_usize(u64::from(rest.try_get_u32_le().ok()?));
         let data = Bytes::copy_from_slice(rest.split_off(..len)?);
-        entries.push(LogEntry { index, term, kind, data });
+        entries.push(LogEntry {
+            index,
+            term,
+            kind,
+            data,
+        });
         index = index.checked_add(1)?;
     }
     (rest.len() < FRAME_ALIGN_BYTES && rest.iter().all(|byte| *byte == 0)).then_some(entries)
@@ -235,7 +266,11 @@ mod tests {
                 flags,
                 number,
                 synced: Position { segment, offset },
-                hard_state: HardState { term: a, vote: b, commit: c },
+                hard_state: HardState {
+                    term: a,
+                    vote: b,
+                    commit: c,
+                },
                 floor_index: floor,
             }
         })
@@ -331,7 +366,12 @@ mod tests {
     #[test]
     fn entries_too_long_for_one_frame_are_found_before_they_are_encoded() {
         let data = Bytes::from(vec![0; BODY_BYTES_MAX / 2]);
-        let entry = |index| LogEntry { index, term: 1, kind: 0, data: data.clone() };
+        let entry = |index| LogEntry {
+            index,
+            term: 1,
+            kind: 0,
+            data: data.clone(),
+        };
         assert!(body_bytes(&[entry(1)]).is_some());
         assert_eq!(body_bytes(&[entry(1), entry(2)]), None);
     }
@@ -344,6 +384,9 @@ mod tests {
         bytes[4] = FRAME_VERSION + 1;
         let crc = salted_crc(location, &bytes[..FRAME_HEADER_BYTES - 4]);
         bytes[FRAME_HEADER_BYTES - 4..].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(decode_header(&bytes, location), HeaderRead::NewerVersion(FRAME_VERSION + 1));
+        assert_eq!(
+            decode_header(&bytes, location),
+            HeaderRead::NewerVersion(FRAME_VERSION + 1)
+        );
     }
 }

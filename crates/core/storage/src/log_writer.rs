@@ -49,7 +49,10 @@ pub enum LogOutput {
     /// Run this plan on another thread, then call [`LogWriter::prefilled`].
     Prefill(SegmentPlan),
     /// Log this failure. The writer will retry.
-    Failed { task: &'static str, error: DiskError },
+    Failed {
+        task: &'static str,
+        error: DiskError,
+    },
 }
 
 /// The log and its pending work.
@@ -152,7 +155,9 @@ impl<D: Disk> LogWriter<D> {
         if is_removed {
             return Ok(());
         }
-        self.wal.close_frame().or_else(|error| error.obstacle().map(drop).ok_or(error))?;
+        self.wal
+            .close_frame()
+            .or_else(|error| error.obstacle().map(drop).ok_or(error))?;
         self.prefill_next(emit);
         self.restore_ballast(emit)
     }
@@ -167,7 +172,9 @@ impl<D: Disk> LogWriter<D> {
         now: Duration,
         emit: &mut dyn FnMut(LogOutput),
     ) -> Result<(), AppendError> {
-        let Some(plan) = self.prefill.take() else { return Ok(()) };
+        let Some(plan) = self.prefill.take() else {
+            return Ok(());
+        };
         if let Err(error) = filled.and_then(|()| self.wal.adopt_segment(plan)) {
             // The log will create the segment itself when it needs one.
             self.retry_at = now + RETRY_AFTER;
@@ -262,7 +269,9 @@ fn report(
     emit: &mut dyn FnMut(LogOutput),
 ) -> Result<(), AppendError> {
     if error.is_fatal() {
-        return Err(AppendError::Fatal { reason: error.to_string() });
+        return Err(AppendError::Fatal {
+            reason: error.to_string(),
+        });
     }
     emit(LogOutput::Failed { task, error });
     Ok(())
@@ -292,7 +301,12 @@ mod tests {
         let mut wal = Wal::open(disk.clone(), options).unwrap().0;
         wal.restore_ballast().unwrap();
         let now = Duration::from_secs(5);
-        Rig { disk, writer: LogWriter::new(wal), now, plan: None }
+        Rig {
+            disk,
+            writer: LogWriter::new(wal),
+            now,
+            plan: None,
+        }
     }
 
     impl Rig {
@@ -317,8 +331,16 @@ mod tests {
 
         fn append(&mut self, index: u64, bytes: usize) -> Vec<LogEvent> {
             let data = Bytes::from(vec![7; bytes]);
-            let entries = vec![LogEntry { index, term: 1, kind: 0, data }];
-            self.run(LogJob::Append(Batch { entries, ..Batch::default() }))
+            let entries = vec![LogEntry {
+                index,
+                term: 1,
+                kind: 0,
+                data,
+            }];
+            self.run(LogJob::Append(Batch {
+                entries,
+                ..Batch::default()
+            }))
         }
 
         fn run(&mut self, job: LogJob) -> Vec<LogEvent> {
@@ -326,7 +348,9 @@ mod tests {
         }
 
         fn prefill(&mut self) -> Vec<LogEvent> {
-            let Some(plan) = self.plan.take() else { return Vec::new() };
+            let Some(plan) = self.plan.take() else {
+                return Vec::new();
+            };
             let filled = plan.run(&mut self.disk);
             self.events(|writer, now, emit| writer.prefilled(filled, now, emit))
         }
@@ -341,12 +365,17 @@ mod tests {
         }
 
         fn time_out(&mut self) -> Vec<LogEvent> {
-            self.now += self.writer.wait_max().expect("the writer waits for a limited time");
+            self.now += self
+                .writer
+                .wait_max()
+                .expect("the writer waits for a limited time");
             self.events(|writer, now, emit| writer.time_out(now, emit))
         }
     }
 
-    const DURABLE: LogEvent = LogEvent::Appended { is_space_low: false };
+    const DURABLE: LogEvent = LogEvent::Appended {
+        is_space_low: false,
+    };
     const REMOVED: LogEvent = LogEvent::AppendWaits(Obstacle::Removed);
     const DURABLE_BUT_LOW: LogEvent = LogEvent::Appended { is_space_low: true };
 
@@ -357,7 +386,11 @@ mod tests {
         let low = rig.append_until(&[DURABLE_BUT_LOW]);
         rig.disk.set_capacity(None);
         rig.now += RETRY_AFTER / 2;
-        assert_eq!(rig.append(low + 1, 1000), [DURABLE_BUT_LOW], "no retry after each append");
+        assert_eq!(
+            rig.append(low + 1, 1000),
+            [DURABLE_BUT_LOW],
+            "no retry after each append"
+        );
         rig.now += RETRY_AFTER / 2;
         let ample = LogEvent::Space { is_low: false };
         assert_eq!(rig.append(low + 2, 1000), [DURABLE_BUT_LOW, ample]);
@@ -392,7 +425,10 @@ mod tests {
         let mut rig = rig();
         assert_eq!(rig.append(1, 100), [DURABLE]);
         rig.disk.set_fault(Some(Fault::ReadOnly));
-        assert_eq!(rig.append(2, 100), [LogEvent::AppendWaits(Obstacle::ReadOnly)]);
+        assert_eq!(
+            rig.append(2, 100),
+            [LogEvent::AppendWaits(Obstacle::ReadOnly)]
+        );
         assert_eq!((rig.time_out(), rig.writer.wal.last_index()), (vec![], 1));
         rig.disk.set_fault(None);
         assert_eq!(rig.time_out().first(), Some(&DURABLE));
@@ -424,9 +460,21 @@ mod tests {
         rig.disk.set_capacity(Some(rig.disk.used_bytes()));
         let low = rig.append_until(&[DURABLE_BUT_LOW]);
         let data = Bytes::from(vec![7; 32 << 10]);
-        let entries = vec![LogEntry { index: low + 10, term: 1, kind: 0, data }];
-        let reset = Batch { reset: Some(low + 9), entries, hard_state: None };
-        assert_eq!(rig.run(LogJob::Append(reset)), [LogEvent::AppendWaits(Obstacle::Full)]);
+        let entries = vec![LogEntry {
+            index: low + 10,
+            term: 1,
+            kind: 0,
+            data,
+        }];
+        let reset = Batch {
+            reset: Some(low + 9),
+            entries,
+            hard_state: None,
+        };
+        assert_eq!(
+            rig.run(LogJob::Append(reset)),
+            [LogEvent::AppendWaits(Obstacle::Full)]
+        );
         assert_eq!((rig.time_out(), rig.writer.wal.last_index()), (vec![], low));
         rig.disk.set_capacity(None);
         assert_eq!(rig.time_out().first(), Some(&DURABLE_BUT_LOW));
@@ -457,7 +505,10 @@ mod tests {
 
     #[test]
     fn a_failed_sync_is_always_fatal() {
-        let failed = DiskError::SyncFailed { name: "a".to_owned(), text: "EIO".to_owned() };
+        let failed = DiskError::SyncFailed {
+            name: "a".to_owned(),
+            text: "EIO".to_owned(),
+        };
         let error = report("x", failed, &mut |_| {}).unwrap_err();
         assert!(matches!(error, AppendError::Fatal { reason } if reason.contains("may be lost")));
         let mut outputs = 0;

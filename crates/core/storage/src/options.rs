@@ -26,7 +26,10 @@ pub struct WalOptions {
 impl WalOptions {
     /// The default options with this salt.
     pub fn salted(salt: u64) -> WalOptions {
-        WalOptions { salt, ..WalOptions::default() }
+        WalOptions {
+            salt,
+            ..WalOptions::default()
+        }
     }
 }
 
@@ -90,7 +93,11 @@ pub enum OpenError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error("log file {file:?} is damaged at offset {offset}: {reason}")]
-    Corrupt { file: String, offset: u64, reason: &'static str },
+    Corrupt {
+        file: String,
+        offset: u64,
+        reason: &'static str,
+    },
     #[error("log file {file:?} has format {found}, which only a newer version reads")]
     NewerVersion { file: String, found: u8 },
     #[error(
@@ -98,12 +105,20 @@ pub enum OpenError {
          {snapshot_index}{}",
         list_damaged(damaged)
     )]
-    SnapshotMissing { log_start_index: u64, snapshot_index: u64, damaged: Vec<String> },
+    SnapshotMissing {
+        log_start_index: u64,
+        snapshot_index: u64,
+        damaged: Vec<String>,
+    },
     #[error(
         "the log ends at entry {last_index}, but entry {commit_index} was committed{}",
         list_damaged(damaged)
     )]
-    EntriesMissing { last_index: u64, commit_index: u64, damaged: Vec<String> },
+    EntriesMissing {
+        last_index: u64,
+        commit_index: u64,
+        damaged: Vec<String>,
+    },
     #[error("the directory has snapshots, such as {snapshot:?}, but no log file")]
     LogMissing { snapshot: String },
     #[error("the log can be read but not written: {reason}")]
@@ -111,5 +126,9 @@ pub enum OpenError {
 }
 
 fn list_damaged(damaged: &[String]) -> String {
-    if damaged.is_empty() { String::new() } else { format!(" (tried: {})", damaged.join("; ")) }
+    if damaged.is_empty() {
+        String::new()
+    } else {
+        format!(" (tried: {})", damaged.join("; "))
+    }
 }

@@ -73,14 +73,20 @@ impl Segment {
     }
 
     pub(crate) fn location(&self, offset: u64) -> FrameLocation {
-        FrameLocation { salt: self.salt, offset }
+        FrameLocation {
+            salt: self.salt,
+            offset,
+        }
     }
 
     /// Records a frame that ends at `end_offset`. `last_index` is its last entry, or 0.
     pub(crate) fn add_frame(&mut self, end_offset: u64, last_index: u64) {
         self.end_offset = end_offset;
         self.index_max = self.index_max.max(last_index);
-        let marked = self.marks.last().map_or(FRAMES_OFFSET, |(_, offset)| *offset);
+        let marked = self
+            .marks
+            .last()
+            .map_or(FRAMES_OFFSET, |(_, offset)| *offset);
         if end_offset - marked >= MARK_BYTES {
             self.marks.push((self.index_max, end_offset));
         }
@@ -113,7 +119,12 @@ pub(crate) fn number_of(name: &str) -> Option<u64> {
 /// # Errors
 /// If the directory cannot be listed.
 pub fn newest_log_file(disk: &dyn Disk) -> Result<Option<String>, DiskError> {
-    Ok(disk.list()?.iter().filter_map(|name| number_of(name)).max().map(name))
+    Ok(disk
+        .list()?
+        .iter()
+        .filter_map(|name| number_of(name))
+        .max()
+        .map(name))
 }
 
 /// Derives the salt of a segment from the salt of the log. It must differ between segments and be
@@ -133,8 +144,9 @@ pub(crate) fn prefill(
 ) -> Result<(), DiskError> {
     remove_if_there(disk, temporary)?;
     disk.create(temporary, segment.capacity_bytes)?;
-    let written =
-        disk.write(temporary, 0, &encode_header(segment)).and_then(|()| disk.sync(temporary));
+    let written = disk
+        .write(temporary, 0, &encode_header(segment))
+        .and_then(|()| disk.sync(temporary));
     if written == Err(DiskError::Full) {
         remove_if_there(disk, temporary)?;
     }
@@ -167,9 +179,10 @@ fn encode_header(segment: &Segment) -> Vec<u8> {
 /// Reads the header of the segment with this number.
 pub(crate) fn decode_header(bytes: &[u8], number: u64) -> SegmentHeader {
     match checked_header(bytes) {
-        Some((SEGMENT_VERSION, found)) if found.number == number => {
-            SegmentHeader::Valid { salt: found.salt, capacity_bytes: found.capacity_bytes }
-        }
+        Some((SEGMENT_VERSION, found)) if found.number == number => SegmentHeader::Valid {
+            salt: found.salt,
+            capacity_bytes: found.capacity_bytes,
+        },
         Some((version, _)) if version > SEGMENT_VERSION => SegmentHeader::NewerVersion(version),
         _ => SegmentHeader::Invalid,
     }

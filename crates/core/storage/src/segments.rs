@@ -43,7 +43,11 @@ impl SegmentPlan {
 impl Segments {
     /// The segments that recovery found.
     pub(crate) fn new(older: VecDeque<Segment>, active: Segment) -> Segments {
-        Segments { older, active, prepared: None }
+        Segments {
+            older,
+            active,
+            prepared: None,
+        }
     }
 
     /// Creates the first segment in a new directory.
@@ -70,7 +74,9 @@ impl Segments {
 
     /// A new batch begins at `from_index` and replaces all older entries from there on.
     pub(crate) fn supersede(&mut self, from_index: u64) {
-        self.older.iter_mut().for_each(|segment| segment.supersede(from_index));
+        self.older
+            .iter_mut()
+            .for_each(|segment| segment.supersede(from_index));
         self.active.supersede(from_index);
     }
 
@@ -96,7 +102,9 @@ impl Segments {
         // An empty segment that is too small is replaced under the same number: a segment without
         // frames would look like the end of the log.
         let replaces = self.active.is_empty();
-        let ready = self.prepared.take_if(|p| !replaces && p.capacity_bytes >= needed_bytes);
+        let ready = self
+            .prepared
+            .take_if(|p| !replaces && p.capacity_bytes >= needed_bytes);
         let next = match ready {
             Some(prepared) => prepared,
             None => self.make_next(disk, options, needed_bytes, is_space_low)?,
@@ -118,8 +126,11 @@ impl Segments {
     ) -> Result<Segment, DiskError> {
         let number = self.active.number + u64::from(!self.active.is_empty());
         let smallest = needed_bytes.max(options.segment_bytes_first);
-        let mut size =
-            if is_space_low { smallest } else { self.next_size(options).max(needed_bytes) };
+        let mut size = if is_space_low {
+            smallest
+        } else {
+            self.next_size(options).max(needed_bytes)
+        };
         let made = loop {
             let made = Segment::new(number, segment_file::salt_of(options.salt, number), size);
             match segment_file::prefill(disk, &made, TEMPORARY_INLINE) {
@@ -142,7 +153,9 @@ impl Segments {
             && self.active.end_offset >= self.active.capacity_bytes / 2;
         let number = self.active.number + 1;
         let salt = segment_file::salt_of(options.salt, number);
-        wanted.then(|| SegmentPlan { segment: Segment::new(number, salt, self.next_size(options)) })
+        wanted.then(|| SegmentPlan {
+            segment: Segment::new(number, salt, self.next_size(options)),
+        })
     }
 
     /// Adopts a prefilled segment. If the log has already created that segment itself, removes the
@@ -195,7 +208,11 @@ impl Segments {
     }
 
     fn next_size(&self, options: &WalOptions) -> u64 {
-        let doubled = self.active.capacity_bytes.saturating_mul(2).min(options.segment_bytes_max);
+        let doubled = self
+            .active
+            .capacity_bytes
+            .saturating_mul(2)
+            .min(options.segment_bytes_max);
         whole_pages(doubled.max(options.segment_bytes_first))
     }
 }
@@ -208,7 +225,11 @@ pub(crate) fn segment_bytes(frame_bytes: u64) -> u64 {
 /// The maximum length of a segment file: that of the longest batch, or the limit in the options.
 pub(crate) fn segment_file_bytes_max(options: &WalOptions) -> usize {
     let longest_batch = segment_bytes((FRAME_HEADER_BYTES + BODY_BYTES_MAX) as u64);
-    to_usize(longest_batch.max(options.segment_bytes_max).max(SEGMENT_BYTES_MAX))
+    to_usize(
+        longest_batch
+            .max(options.segment_bytes_max)
+            .max(SEGMENT_BYTES_MAX),
+    )
 }
 
 fn whole_pages(bytes: u64) -> u64 {

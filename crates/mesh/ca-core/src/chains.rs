@@ -37,7 +37,11 @@ pub fn plan_rotation(
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
     // A signature by a retired root is of no use.
-    while chain.len() > 1 && chain.last().is_some_and(|pem| issuer(site, pem, &own).is_none()) {
+    while chain.len() > 1
+        && chain
+            .last()
+            .is_some_and(|pem| issuer(site, pem, &own).is_none())
+    {
         chain.pop();
     }
     // The chain of a promoted root begins with a former intermediate, which may not sign a CA.
@@ -78,8 +82,9 @@ pub fn check_new_key(
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
     let our_trust = site.view.trust();
-    let primary_root =
-        our_trust.active().filter(|root| received.report.active.as_ref() == Some(&root.id));
+    let primary_root = our_trust
+        .active()
+        .filter(|root| received.report.active.as_ref() == Some(&root.id));
     let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_of_promotion(site, root));
     let lagging = received.report.lagging_except(received.secondary);
     if leads_to_earlier_roots || lagging.is_empty() {
@@ -100,25 +105,35 @@ pub fn reusable_chain(
     let chain = signing_chain(site);
     let signer = chain.first().filter(|pem| can_sign(site, own_root, pem))?;
     let our_trust = site.view.trust();
-    let has_primary_root = our_trust.active().is_some_and(|root| root.id == primary_root.id);
+    let has_primary_root = our_trust
+        .active()
+        .is_some_and(|root| root.id == primary_root.id);
     if has_primary_root && site.is_issued_by(signer, primary_root) {
         return Some(chain_for_intermediate(site, signer.clone(), primary_trust));
     }
     // A certificate below a promoted root leads to no earlier root, so every datacenter must have
     // the promoted root first.
-    let age_s = site.now_s.saturating_sub(made_at_s(primary_root.not_before_s));
+    let age_s = site
+        .now_s
+        .saturating_sub(made_at_s(primary_root.not_before_s));
     let is_new = age_s < (site.service_life / 2).as_secs().cast_signed();
     let must_wait = is_of_promotion(site, primary_root) && (is_new || is_awaited);
-    let is_trusted = chain.iter().any(|pem| issuer(site, pem, primary_trust).is_some());
+    let is_trusted = chain
+        .iter()
+        .any(|pem| issuer(site, pem, primary_trust).is_some());
     (must_wait && is_trusted).then_some(chain)
 }
 
 /// True if the secondary's certificate from the primary's active root is not valid yet, as when the
 /// primary's clock was ahead. The secondary keeps it only until it gets one that is valid.
 pub fn has_early_signer(site: CaSite<'_>, primary_trust: &Trust) -> bool {
-    let Some(primary_root) = primary_trust.active() else { return false };
+    let Some(primary_root) = primary_trust.active() else {
+        return false;
+    };
     let chain = signing_chain(site);
-    chain.first().is_some_and(|pem| site.is_issued_by(pem, primary_root) && site.is_early(pem))
+    chain
+        .first()
+        .is_some_and(|pem| site.is_issued_by(pem, primary_root) && site.is_early(pem))
 }
 
 /// The chain of a secondary whose certificate, `signer`, comes from the primary's active root.
@@ -128,7 +143,10 @@ pub fn chain_for_intermediate(
     primary_trust: &Trust,
 ) -> Vec<String> {
     let mut chain = vec![signer];
-    if !primary_trust.active().is_some_and(|root| is_of_promotion(site, root)) {
+    if !primary_trust
+        .active()
+        .is_some_and(|root| is_of_promotion(site, root))
+    {
         chain.extend(primary_trust.chain.iter().cloned());
     }
     chain
@@ -137,7 +155,9 @@ pub fn chain_for_intermediate(
 /// The id of the nearest trusted root to which a service's new certificate leads.
 pub(crate) fn signing_root(site: CaSite<'_>) -> Option<String> {
     let trust = site.view.trust();
-    let nearest = signing_chain(site).iter().find_map(|pem| issuer(site, pem, &trust));
+    let nearest = signing_chain(site)
+        .iter()
+        .find_map(|pem| issuer(site, pem, &trust));
     nearest.or(trust.active()).map(|root| root.id.clone())
 }
 
@@ -155,7 +175,10 @@ fn signing_chain(site: CaSite<'_>) -> Vec<String> {
 /// The trusted root that has signed a certificate. An operator's own roots may all have one name,
 /// so the active root comes first.
 fn issuer<'a>(site: CaSite<'_>, pem: &str, trust: &'a Trust) -> Option<&'a PublicCaRoot> {
-    let mut roots = trust.active().into_iter().chain(trust.roots.iter().map(|root| &**root));
+    let mut roots = trust
+        .active()
+        .into_iter()
+        .chain(trust.roots.iter().map(|root| &**root));
     roots.find(|root| site.is_issued_by(pem, root))
 }
 
@@ -168,7 +191,9 @@ fn is_of_promotion(site: CaSite<'_>, root: &PublicCaRoot) -> bool {
 
 /// True for a certificate of the root's key in the first half of its life.
 fn can_sign(site: CaSite<'_>, own: &CaRoot, pem: &str) -> bool {
-    let Some(facts) = site.reader.read(pem) else { return false };
+    let Some(facts) = site.reader.read(pem) else {
+        return false;
+    };
     site.reader.is_of_key(own, pem)
         && !site.is_past_half_life(facts.not_before_s, facts.not_after_s)
 }

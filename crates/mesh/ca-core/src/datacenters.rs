@@ -70,7 +70,9 @@ impl RootReport {
 
     /// False for a datacenter without the mesh, and for one that has a mesh of its own.
     pub(crate) fn shares_mesh_with(&self, primary: &RootReport) -> bool {
-        self.trusted.union(&self.needed).any(|root| primary.trusted.contains(root))
+        self.trusted
+            .union(&self.needed)
+            .any(|root| primary.trusted.contains(root))
     }
 }
 
@@ -164,5 +166,8 @@ pub fn writes_to_copy(
 }
 
 fn put(name: &str, confirmed_root: Option<String>) -> Command {
-    change_ledger(LedgerChange::PutDatacenter { name: name.to_owned(), confirmed_root })
+    change_ledger(LedgerChange::PutDatacenter {
+        name: name.to_owned(),
+        confirmed_root,
+    })
 }

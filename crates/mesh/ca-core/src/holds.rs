@@ -76,19 +76,30 @@ impl Countdown {
             }
         }
         // If a hold has changed, its step starts again.
-        self.readings.retain(|root_use, reading| holds_ms.get(root_use) == Some(&reading.hold_ms));
+        self.readings
+            .retain(|root_use, reading| holds_ms.get(root_use) == Some(&reading.hold_ms));
         // The holds of the roots that sign are kept full, and the others are counted down.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
-            let floor_ms =
-                if current.contains(&root_use) { full_hold_ms(site, root_use.kind) } else { 0 };
+            let floor_ms = if current.contains(&root_use) {
+                full_hold_ms(site, root_use.kind)
+            } else {
+                0
+            };
             if hold_ms < floor_ms {
-                changes.push(LedgerChange::Extend { root_use, hold_ms: floor_ms });
+                changes.push(LedgerChange::Extend {
+                    root_use,
+                    hold_ms: floor_ms,
+                });
             } else if hold_ms == floor_ms {
                 self.readings.remove(&root_use);
             } else if let Some(to_ms) = self.lowered_ms(&root_use, hold_ms, now) {
                 let to_ms = to_ms.max(floor_ms);
-                changes.push(LedgerChange::CountDown { root_use, from_ms: hold_ms, to_ms });
+                changes.push(LedgerChange::CountDown {
+                    root_use,
+                    from_ms: hold_ms,
+                    to_ms,
+                });
             }
         }
         changes.into_iter().map(change_ledger).collect()
@@ -96,10 +107,19 @@ impl Countdown {
 
     /// The next value of a hold, once the time of one step has passed.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
-        let first_reading = Reading { hold_ms, since: now };
-        let reading = self.readings.entry(root_use.clone()).or_insert(first_reading);
-        let step_ms =
-            if hold_ms <= LAST_STEP_MS { hold_ms } else { STEP_MS_MAX.min(hold_ms / STEP_DIVISOR) };
+        let first_reading = Reading {
+            hold_ms,
+            since: now,
+        };
+        let reading = self
+            .readings
+            .entry(root_use.clone())
+            .or_insert(first_reading);
+        let step_ms = if hold_ms <= LAST_STEP_MS {
+            hold_ms
+        } else {
+            STEP_MS_MAX.min(hold_ms / STEP_DIVISOR)
+        };
         let has_passed = now.saturating_sub(reading.since) >= Duration::from_millis(step_ms);
         has_passed.then_some(hold_ms - step_ms)
     }
@@ -131,10 +151,20 @@ fn current_uses(site: CaSite<'_>) -> SortedSet<RootUse> {
 }
 
 fn trusted_uses(site: CaSite<'_>) -> SortedSet<RootUse> {
-    let own = site.view.connect().roots().iter().map(|root| root.id.clone());
+    let own = site
+        .view
+        .connect()
+        .roots()
+        .iter()
+        .map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own, LeafKind::Agent).collect();
     if site.has_mesh {
-        let of_mesh = site.view.trust().roots.into_iter().map(|root| root.id.clone());
+        let of_mesh = site
+            .view
+            .trust()
+            .roots
+            .into_iter()
+            .map(|root| root.id.clone());
         uses.extend(uses_of(of_mesh, LeafKind::Service));
     }
     uses
@@ -144,7 +174,9 @@ fn uses_of(
     root_ids: impl IntoIterator<Item = String>,
     kind: LeafKind,
 ) -> impl Iterator<Item = RootUse> {
-    root_ids.into_iter().map(move |root_id| RootUse { root_id, kind })
+    root_ids
+        .into_iter()
+        .map(move |root_id| RootUse { root_id, kind })
 }
 
 /// The hold of a root that the ledger does not know yet. An earlier version, or the cluster that
@@ -152,8 +184,14 @@ fn uses_of(
 fn first_hold_ms(site: CaSite<'_>, kind: LeafKind) -> u64 {
     // A clock that shows a time before the creation of the active root is behind.
     let active = site.view.connect().active();
-    let now_s = active.map_or(site.now_s, |root| site.now_s.max(made_at_s(root.not_before_s)));
-    let left_s = site.view.mesh_ca().earlier_leaves_end_s.saturating_sub(now_s);
+    let now_s = active.map_or(site.now_s, |root| {
+        site.now_s.max(made_at_s(root.not_before_s))
+    });
+    let left_s = site
+        .view
+        .mesh_ca()
+        .earlier_leaves_end_s
+        .saturating_sub(now_s);
     let left_ms = u64::try_from(left_s).unwrap_or(0).saturating_mul(1000);
     left_ms.max(full_hold_ms(site, kind))
 }

@@ -21,17 +21,26 @@ pub struct Successor {
 pub fn successor(site: CaSite<'_>) -> Option<Successor> {
     let own = site.view.connect().active()?;
     let our_trust = site.view.mesh_ca().primary.as_ref()?;
-    let signer = our_trust.chain.first().filter(|pem| site.reader.is_of_key(own, pem));
+    let signer = our_trust
+        .chain
+        .first()
+        .filter(|pem| site.reader.is_of_key(own, pem));
     let is_trusted = our_trust.roots.iter().any(|root| root.id == own.id);
     // This is a former primary that is promoted again before it has got an intermediate.
     if is_trusted && signer.is_none_or(|pem| *pem == own.root_cert) {
         return None;
     }
     let Some(signer) = signer else {
-        return Some(Successor { name: None, cross_signed: String::new() });
+        return Some(Successor {
+            name: None,
+            cross_signed: String::new(),
+        });
     };
     let name = site.reader.read(signer).map(|facts| facts.subject);
-    Some(Successor { name, cross_signed: our_trust.chain.concat() })
+    Some(Successor {
+        name,
+        cross_signed: our_trust.chain.concat(),
+    })
 }
 
 /// The settings of the two datacenters in a promotion.
@@ -48,7 +57,11 @@ pub enum SettingsConflict {
         "the CA's {name} is {of_primary} in the primary, but {of_promoted} in the promoted \
          datacenter: give both the same value, or use -force to go on with {of_promoted}"
     )]
-    Differs { name: String, of_primary: String, of_promoted: String },
+    Differs {
+        name: String,
+        of_primary: String,
+        of_promoted: String,
+    },
     #[error(
         "the primary's CA signs with your own PrivateKey, which is never copied: set one in the \
          promoted datacenter with `tribune connect ca set-config`, or use -force to sign with a \
@@ -66,8 +79,14 @@ impl<'a> Handover<'a> {
     /// The settings that the promoted datacenter takes over. As always, a value that was set
     /// through the API overrides the servers' files.
     pub fn inherited(self) -> Vec<(&'a str, &'a SettingValue)> {
-        let values = self.primary.values.iter().map(|(name, value)| (name.as_str(), value));
-        values.filter(|(name, value)| self.is_inherited(name, value)).collect()
+        let values = self
+            .primary
+            .values
+            .iter()
+            .map(|(name, value)| (name.as_str(), value));
+        values
+            .filter(|(name, value)| self.is_inherited(name, value))
+            .collect()
     }
 
     pub fn conflicts(self) -> Vec<SettingsConflict> {

@@ -55,17 +55,30 @@ pub fn decide(site: CaSite<'_>, wan: &WanDatacenters, reports: &Reports) -> Reti
         }
     }
     if !silent.is_empty() {
-        return Retirement { commands: Vec::new(), silent };
+        return Retirement {
+            commands: Vec::new(),
+            silent,
+        };
     }
     let retire = |root| Command::Connect(ConnectCommand::Retire(root));
-    Retirement { commands: unused.into_iter().map(retire).collect(), silent }
+    Retirement {
+        commands: unused.into_iter().map(retire).collect(),
+        silent,
+    }
 }
 
 /// The ids of the datacenter's own roots on which none of its own certificates depends.
 fn unused_here(site: CaSite<'_>) -> BTreeSet<String> {
     let needed_by_agents = holds::needed_roots(site, LeafKind::Agent);
-    let roots = site.view.connect().roots().iter().map(|root| root.id.clone());
-    let mut unused = roots.filter(|root| !needed_by_agents.contains(root)).collect_set();
+    let roots = site
+        .view
+        .connect()
+        .roots()
+        .iter()
+        .map(|root| root.id.clone());
+    let mut unused = roots
+        .filter(|root| !needed_by_agents.contains(root))
+        .collect_set();
     if site.owns_mesh_roots() {
         // The primary judges its own report as it judges that of any other datacenter.
         let own = RootReport::of(site);

@@ -62,7 +62,9 @@ impl<'a> CaSite<'a> {
 
     /// True for a certificate that is not valid yet.
     pub fn is_early(self, pem: &str) -> bool {
-        self.reader.read(pem).is_some_and(|facts| self.now_s < facts.not_before_s)
+        self.reader
+            .read(pem)
+            .is_some_and(|facts| self.now_s < facts.not_before_s)
     }
 
     /// True in the second half of the life of a certificate that this CA has made.

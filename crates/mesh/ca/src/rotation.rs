@@ -15,9 +15,22 @@ pub struct X509Reader;
 
 impl CertificateReader for X509Reader {
     fn read(&self, pem: &str) -> Option<CertificateFacts> {
-        let info = CertificateInfo::parse_pem(pem.as_bytes()).into_iter().next()?;
-        let CertificateInfo { subject, issuer, not_before_s, not_after_s, .. } = info;
-        Some(CertificateFacts { subject, issuer, not_before_s, not_after_s })
+        let info = CertificateInfo::parse_pem(pem.as_bytes())
+            .into_iter()
+            .next()?;
+        let CertificateInfo {
+            subject,
+            issuer,
+            not_before_s,
+            not_after_s,
+            ..
+        } = info;
+        Some(CertificateFacts {
+            subject,
+            issuer,
+            not_before_s,
+            not_after_s,
+        })
     }
 
     fn is_of_key(&self, root: &CaRoot, pem: &str) -> bool {
@@ -27,5 +40,7 @@ impl CertificateReader for X509Reader {
 
 /// The root that signs now.
 pub fn active_root(view: &View) -> Result<&Arc<CaRoot>, &'static str> {
-    view.connect().active().ok_or("the built-in CA has no root yet")
+    view.connect()
+        .active()
+        .ok_or("the built-in CA has no root yet")
 }

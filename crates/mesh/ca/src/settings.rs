@@ -62,17 +62,28 @@ impl CaSettings {
             leaves_per_s: LEAVES_PER_S,
             ..CaSettings::default()
         };
-        for (key, value) in config.iter().filter(|(_, value)| !value.is_null() && *value != "") {
-            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        for (key, value) in config
+            .iter()
+            .filter(|(_, value)| !value.is_null() && *value != "")
+        {
+            let text = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
             let invalid = |why: &dyn Display| CaError::InvalidSetting {
                 key: key.clone(),
                 why: why.to_string(),
             };
             let time = || match value.as_i64() {
                 Some(nanos) => Ok(GoDuration(nanos).to_std()),
-                None => text.parse().map(GoDuration::to_std).map_err(|why| invalid(&why)),
+                None => text
+                    .parse()
+                    .map(GoDuration::to_std)
+                    .map_err(|why| invalid(&why)),
             };
-            match KEYS.iter().find(|(name, _)| is_same_field(name, key)).map(|(_, setting)| setting)
+            match KEYS
+                .iter()
+                .find(|(name, _)| is_same_field(name, key))
+                .map(|(_, setting)| setting)
             {
                 Some(Setting::LeafTtl) => settings.lifetimes.leaf = time()?,
                 Some(Setting::RootTtl) => settings.lifetimes.root = time()?,
@@ -84,7 +95,10 @@ impl CaSettings {
                 Some(Setting::RootCert) => settings.root_cert = text,
                 Some(Setting::KeyKind) if ["ec", "256", "0"].contains(&&*text) => {}
                 Some(Setting::KeyKind) => {
-                    return Err(CaError::OtherKeyKind { key: key.clone(), value: text });
+                    return Err(CaError::OtherKeyKind {
+                        key: key.clone(),
+                        value: text,
+                    });
                 }
                 None => {}
             }
@@ -94,7 +108,9 @@ impl CaSettings {
 
     /// Names the settings that have no effect, if there are any.
     pub fn warning(config: &RawConfig) -> Option<String> {
-        let given = config.iter().filter(|(_, value)| !value.is_null() && *value != "");
+        let given = config
+            .iter()
+            .filter(|(_, value)| !value.is_null() && *value != "");
         let is_unknown = |key: &&str| KEYS.iter().all(|(name, _)| !is_same_field(name, key));
         let unknown = Vec::from_iter(given.map(|(key, _)| key.as_str()).filter(is_unknown));
         (!unknown.is_empty()).then(|| {
@@ -142,7 +158,9 @@ impl CaSettings {
                 Setting::Rate => self.leaves_per_s.to_string(),
                 Setting::PrivateKey | Setting::RootCert | Setting::KeyKind => continue,
             };
-            let mut given = config.iter().filter(|(_, value)| !value.is_null() && *value != "");
+            let mut given = config
+                .iter()
+                .filter(|(_, value)| !value.is_null() && *value != "");
             let (json, is_from_files) = match given.rfind(|(key, _)| is_same_field(name, key)) {
                 Some((_, value)) => (value.to_string(), false),
                 // The other settings in the files apply to one datacenter. This one is the life of
@@ -152,7 +170,14 @@ impl CaSettings {
                 }
                 None => continue,
             };
-            values.insert(name.to_owned(), SettingValue { json, normalized, is_from_files });
+            values.insert(
+                name.to_owned(),
+                SettingValue {
+                    json,
+                    normalized,
+                    is_from_files,
+                },
+            );
         }
         let own_key = keys::pkcs8(&self.private_key);
         SharedSettings {
@@ -167,7 +192,10 @@ impl CaSettings {
         let cluster = built_in::cluster_of(&active.root_cert).unwrap_or_default();
         let key = match &*self.private_key {
             "" => None,
-            pem => Some(keys::to_pem("PRIVATE KEY", &keys::pkcs8(pem).ok_or(CaError::NotP256)?)),
+            pem => Some(keys::to_pem(
+                "PRIVATE KEY",
+                &keys::pkcs8(pem).ok_or(CaError::NotP256)?,
+            )),
         };
         let made = match (key, self.root_cert.trim()) {
             (key, "") => built_in::root_spec(cluster, self.lifetimes.root).create(key.as_deref()),
@@ -175,8 +203,10 @@ impl CaSettings {
                 if built_in::cluster_of(pem) == Some(cluster)
                     && pem.matches("-----BEGIN").count() == 1 =>
             {
-                Authority::load(pem.as_bytes(), key.as_bytes())
-                    .map(|_| PemPair { certificate: format!("{pem}\n"), key })
+                Authority::load(pem.as_bytes(), key.as_bytes()).map(|_| PemPair {
+                    certificate: format!("{pem}\n"),
+                    key,
+                })
             }
             _ => return Err(CaError::ForeignRoot(cluster.to_string())),
         };

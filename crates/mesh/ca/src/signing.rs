@@ -42,5 +42,11 @@ pub fn sign(authority: &Authority, spec: &LeafSpec, request: &[u8]) -> Result<St
 /// The request to sign the key of a root.
 pub fn signing_request(root: &CaRoot) -> Option<Vec<u8>> {
     let key = KeyPair::try_from(&*keys::pkcs8(root.signing_key.expose())?).ok()?;
-    Some(CertificateParams::default().serialize_request(&key).ok()?.der().to_vec())
+    Some(
+        CertificateParams::default()
+            .serialize_request(&key)
+            .ok()?
+            .der()
+            .to_vec(),
+    )
 }

@@ -54,12 +54,22 @@ pub struct Reservation {
 
 impl Budget {
     pub fn new(bytes_max: usize) -> Arc<Budget> {
-        Arc::new(Budget { bytes_max, used_bytes: 0.into(), spare_bytes: 0.into() })
+        Arc::new(Budget {
+            bytes_max,
+            used_bytes: 0.into(),
+            spare_bytes: 0.into(),
+        })
     }
 
     /// It begins without any memory.
     pub fn reservation(self: &Arc<Self>, holder: Holder) -> Reservation {
-        Reservation { budget: self.clone(), holder, bytes: 0, granted_bytes: 0, spare_bytes: 0 }
+        Reservation {
+            budget: self.clone(),
+            holder,
+            bytes: 0,
+            granted_bytes: 0,
+            spare_bytes: 0,
+        }
     }
 
     /// False if more than `bytes_max` would be in use.
@@ -87,7 +97,11 @@ impl Reservation {
 
     /// It can always shrink.
     fn resize_spare_part(&mut self, bytes: usize) -> bool {
-        let Budget { bytes_max, spare_bytes, .. } = &*self.budget;
+        let Budget {
+            bytes_max,
+            spare_bytes,
+            ..
+        } = &*self.budget;
         let fits = |sum: &usize| bytes <= self.spare_bytes || *sum <= bytes_max / SPARE_DIVISOR;
         let replace = |used: usize| Some(used - self.spare_bytes + bytes).filter(fits);
         let has_room = spare_bytes.fetch_update(Relaxed, Relaxed, replace).is_ok();
@@ -109,7 +123,9 @@ impl Reservation {
         } else if budget.take(more, budget.bytes_max / 10 * tenths) {
             self.granted_bytes = self.granted_bytes.max(bytes);
         } else if bytes / 2 > self.granted_bytes || !budget.take(more, budget.bytes_max) {
-            return Err(OverBudget { mib_max: budget.bytes_max >> 20 });
+            return Err(OverBudget {
+                mib_max: budget.bytes_max >> 20,
+            });
         }
         self.bytes = bytes;
         Ok(())
@@ -120,7 +136,11 @@ impl Reservation {
     #[must_use]
     pub fn overdraw(&mut self, bytes: usize) -> bool {
         self.resize_spare_part(0);
-        let Budget { bytes_max, used_bytes, .. } = &*self.budget;
+        let Budget {
+            bytes_max,
+            used_bytes,
+            ..
+        } = &*self.budget;
         let with_both = used_bytes.fetch_add(bytes, Relaxed) + bytes;
         used_bytes.fetch_sub(self.bytes, Relaxed);
         let earlier = std::mem::replace(&mut self.bytes, bytes);
@@ -152,11 +172,16 @@ mod tests {
         let mut small =
             Vec::from_iter((0..99).map_while(|_| reserve(Holder::Connection, 1000).ok()));
         assert_eq!(small.len(), 25);
-        assert!(large.overdraw(320_000), "they take nothing from the intentions");
+        assert!(
+            large.overdraw(320_000),
+            "they take nothing from the intentions"
+        );
         small[0].resize(600).unwrap();
         assert!(reserve(Holder::Proxy, 1000).is_ok());
         drop(large);
-        small.iter_mut().for_each(|reservation| reservation.resize(1000).unwrap());
+        small
+            .iter_mut()
+            .for_each(|reservation| reservation.resize(1000).unwrap());
         assert_eq!(budget.spare_bytes.load(Relaxed), 0);
     }
 
@@ -172,8 +197,14 @@ mod tests {
         let _connections = reserve(Holder::Connection, 100).unwrap();
         let [mut small, mut large] = [20, 80].map(|bytes| reserve(Holder::Proxy, bytes).unwrap());
         assert!(reserve(Holder::Proxy, 10).is_err());
-        assert_eq!([40, 50].map(|bytes| small.resize(bytes).is_ok()), [true, false]);
-        assert_eq!([161, 160, 1].map(|bytes| large.resize(bytes).is_ok()), [false, true, true]);
+        assert_eq!(
+            [40, 50].map(|bytes| small.resize(bytes).is_ok()),
+            [true, false]
+        );
+        assert_eq!(
+            [161, 160, 1].map(|bytes| large.resize(bytes).is_ok()),
+            [false, true, true]
+        );
         drop(clients);
         assert!(reserve(Holder::Client, 559).is_ok() && reserve(Holder::Client, 560).is_err());
     }

@@ -28,7 +28,8 @@ impl ConnectionIndex {
         for version in keys.versions() {
             self.by_version.insert((version, keys.id), proxy.to_owned());
         }
-        self.by_due_s.extend(keys.due_s.map(|due_s| (due_s, keys.id)));
+        self.by_due_s
+            .extend(keys.due_s.map(|due_s| (due_s, keys.id)));
     }
 
     pub fn remove(&mut self, keys: IndexKeys) {
@@ -42,19 +43,27 @@ impl ConnectionIndex {
 
     /// The connections whose newest or last confirmed plan has this version, with their proxies.
     pub fn with_version(&self, version: u64) -> Vec<(ConnectionId, String)> {
-        let entries = self.by_version.iter_from(Included(&(version, ConnectionId::MIN)));
+        let entries = self
+            .by_version
+            .iter_from(Included(&(version, ConnectionId::MIN)));
         let matching = entries.take_while(|((known, _), _)| *known == version);
-        matching.map(|((_, id), proxy)| (*id, proxy.clone())).collect()
+        matching
+            .map(|((_, id), proxy)| (*id, proxy.clone()))
+            .collect()
     }
 
     pub fn next_due_s(&self, after_s: u64) -> Option<u64> {
-        let mut later = self.by_due_s.iter_from(Included(&(after_s + 1, ConnectionId::MIN)));
+        let mut later = self
+            .by_due_s
+            .iter_from(Included(&(after_s + 1, ConnectionId::MIN)));
         later.next().map(|(due_s, _)| *due_s)
     }
 }
 
 impl IndexKeys {
     fn versions(self) -> impl Iterator<Item = u64> {
-        self.confirmed_version.into_iter().chain([self.sent_version])
+        self.confirmed_version
+            .into_iter()
+            .chain([self.sent_version])
     }
 }

@@ -32,7 +32,11 @@ impl Endpoints {
     ) -> Endpoints {
         let mut rows = health_rows(endpoints);
         let mut behind_gateways = None;
-        if let Some(ServiceBehindProxies { for_sidecars, for_gateways }) = behind_proxies {
+        if let Some(ServiceBehindProxies {
+            for_sidecars,
+            for_gateways,
+        }) = behind_proxies
+        {
             service_health::join_instances(&mut rows, &health_rows(&for_sidecars));
             if rows.iter().any(service_health::is_gateway) {
                 behind_gateways = for_gateways.as_deref().map(health_rows);
@@ -81,7 +85,9 @@ impl ServiceBehindProxies {
 
 /// False if callers connect to all instances directly.
 pub fn has_proxies(endpoints: &[Instance]) -> bool {
-    endpoints.iter().any(|endpoint| !endpoint.service.kind.is_empty())
+    endpoints
+        .iter()
+        .any(|endpoint| !endpoint.service.kind.is_empty())
 }
 
 fn health_rows(instances: &[Instance]) -> Vec<CheckServiceNode> {
@@ -92,7 +98,11 @@ fn health_row(instance: &Instance) -> CheckServiceNode {
     CheckServiceNode {
         node: (&*instance.node).into(),
         service: (&*instance.service).into(),
-        checks: instance.checks.iter().map(|check| (&**check).into()).collect(),
+        checks: instance
+            .checks
+            .iter()
+            .map(|check| (&**check).into())
+            .collect(),
     }
 }
 

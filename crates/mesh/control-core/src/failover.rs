@@ -65,7 +65,10 @@ impl FailoverOrder {
             state.miss_confirmation(now_s);
             return false;
         }
-        let state = SourceState { confirmation: Confirmation::Overdue, ..SourceState::default() };
+        let state = SourceState {
+            confirmation: Confirmation::Overdue,
+            ..SourceState::default()
+        };
         self.sources.insert(source.clone(), state);
         true
     }
@@ -93,7 +96,10 @@ impl FailoverOrder {
             let state = target.and_then(|target| self.sources.get(&target.source));
             state.map(SourceState::effective_rank).unwrap_or_default()
         };
-        let sites = plan.listeners.iter_mut().flat_map(|listener| &mut listener.sites);
+        let sites = plan
+            .listeners
+            .iter_mut()
+            .flat_map(|listener| &mut listener.sites);
         let routes = sites.flat_map(|site| &mut site.routes);
         for split in routes.flat_map(|route| &mut route.splits) {
             split.targets.order_by_key(rank_at);
@@ -123,7 +129,9 @@ impl SourceState {
 
     fn miss_confirmation(&mut self, now_s: u64) {
         if self.confirmation == Confirmation::Current {
-            self.confirmation = Confirmation::Missing { due_s: now_s + UNCONFIRMED_S_MAX };
+            self.confirmation = Confirmation::Missing {
+                due_s: now_s + UNCONFIRMED_S_MAX,
+            };
         }
     }
 }

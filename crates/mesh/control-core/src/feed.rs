@@ -151,7 +151,11 @@ impl Feed {
     }
 
     pub fn deadline_s(&self) -> Option<u64> {
-        self.failover.deadline_s().into_iter().chain(self.retry_s()).min()
+        self.failover
+            .deadline_s()
+            .into_iter()
+            .chain(self.retry_s())
+            .min()
     }
 
     /// True while its token is refused something. The agent must not rely on cached permissions
@@ -185,7 +189,9 @@ impl Feed {
         now_s: u64,
     ) -> Result<(), OverBudget> {
         if self.retry_s().is_none() {
-            let Err(why) = memory.resize(self.bytes()) else { return Ok(()) };
+            let Err(why) = memory.resize(self.bytes()) else {
+                return Ok(());
+            };
             let has_callers = |proxy: &Registration| proxy.kind != ProxyKind::IngressGateway;
             if !(is_running && self.registration().is_some_and(has_callers)) {
                 return Err(why);
@@ -193,7 +199,10 @@ impl Feed {
             effects.retain(|effect| {
                 !matches!(effect, Effect::Send(Update::Plan(_) | Update::Instances(_)))
             });
-            self.shortage = Some(Shortage { why, retry_s: Some(now_s + SHORTAGE_S) });
+            self.shortage = Some(Shortage {
+                why,
+                retry_s: Some(now_s + SHORTAGE_S),
+            });
             (self.plan, self.sent_plan, self.plan_bytes) = (None, None, 0);
             effects.append(&mut self.step(Input::Wake, now_s));
         }
@@ -261,12 +270,16 @@ impl Feed {
         result: &Result<Reading, ReadError>,
         now_s: u64,
     ) -> bool {
-        let Some((Topic::Instances(source), _)) = self.subscriptions.find(id) else { return false };
+        let Some((Topic::Instances(source), _)) = self.subscriptions.find(id) else {
+            return false;
+        };
         let is_local = is_local(source, &self.facts);
         match result {
-            Ok(Reading::Instances { rank, has_leader, .. }) => {
-                self.failover.note_reading(source, *rank, is_local || *has_leader, now_s)
-            }
+            Ok(Reading::Instances {
+                rank, has_leader, ..
+            }) => self
+                .failover
+                .note_reading(source, *rank, is_local || *has_leader, now_s),
             Err(error) if !is_local && !error.is_denial => {
                 self.failover.note_failure(source, now_s)
             }
@@ -281,7 +294,9 @@ impl Feed {
         reading: Reading,
         updates: &mut Vec<Update>,
     ) -> bool {
-        let Some((topic, slot)) = self.subscriptions.find(id) else { return false };
+        let Some((topic, slot)) = self.subscriptions.find(id) else {
+            return false;
+        };
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
             return had_error && !topic.is_part();
@@ -292,7 +307,11 @@ impl Feed {
                 self.status.certificate_end_s = self.status.certificate_end_s.max(end_s);
                 updates.push(Update::Certificate(certificate));
             }
-            Reading::Instances { instances, is_hidden, .. } => {
+            Reading::Instances {
+                instances,
+                is_hidden,
+                ..
+            } => {
                 if is_hidden {
                     let name = &instances.source.name;
                     let why =
@@ -313,7 +332,9 @@ impl Feed {
         error: ReadError,
         updates: &mut Vec<Update>,
     ) -> bool {
-        let Some((topic, slot)) = self.subscriptions.find(id) else { return false };
+        let Some((topic, slot)) = self.subscriptions.find(id) else {
+            return false;
+        };
         if slot.error.as_ref() == Some(&error) {
             return false;
         }
@@ -345,7 +366,11 @@ impl Feed {
             }
             Standing::Revoked => self.status.is_revoked = true,
         }
-        let unreadable = if self.status.is_revoked { self.plan_as_agent(updates) } else { None };
+        let unreadable = if self.status.is_revoked {
+            self.plan_as_agent(updates)
+        } else {
+            None
+        };
         self.send_plan(updates);
         if !self.status.is_revoked {
             self.want_parts();
@@ -357,10 +382,15 @@ impl Feed {
             .map(|name| format!("it lacks service:read on {name:?}"));
         let shortage = (self.shortage.as_ref())
             .map(|Shortage { why, .. }| format!("it gets only intentions, because {why}"));
-        let error = self.subscriptions.plan_error().map(|error| error.text.clone());
+        let error = self
+            .subscriptions
+            .plan_error()
+            .map(|error| error.text.clone());
         let problem = error.or(lack).or(shortage);
         if let Some(why) = problem.as_ref().filter(|_| problem != self.status.problem) {
-            updates.push(Update::Problem(format!("cannot get the configuration: {why}")));
+            updates.push(Update::Problem(format!(
+                "cannot get the configuration: {why}"
+            )));
         }
         self.status.problem = problem;
     }
@@ -378,7 +408,13 @@ impl Feed {
             (Some(Reading::Rights(rights)), _) if may_run(rights) => {
                 Standing::Permitted(rights.clone())
             }
-            (Some(_), _) | (None, Some(ReadError { is_denial: true, .. })) => Standing::Revoked,
+            (Some(_), _)
+            | (
+                None,
+                Some(ReadError {
+                    is_denial: true, ..
+                }),
+            ) => Standing::Revoked,
             (None, _) => Standing::Unknown,
         }
     }
@@ -392,8 +428,11 @@ impl Feed {
         };
         let plan = match &self.subject {
             Subject::Proxy(proxy) => {
-                let plan =
-                    if lacks_memory { Planner::without_upstreams } else { Planner::of_proxy };
+                let plan = if lacks_memory {
+                    Planner::without_upstreams
+                } else {
+                    Planner::of_proxy
+                };
                 plan(&mut planner, proxy, rights).map(|planned| {
                     self.status.forbidden = planned.forbidden;
                     planned.plan
@@ -411,7 +450,9 @@ impl Feed {
     /// Reads with the agent's own token, and takes only the intentions. Returns the services whose
     /// intentions that token may not read.
     fn plan_as_agent(&mut self, updates: &mut Vec<Update>) -> Option<Vec<String>> {
-        let Subject::Proxy(proxy) = &self.subject else { return None };
+        let Subject::Proxy(proxy) = &self.subject else {
+            return None;
+        };
         let mut planner = Planner {
             subscriptions: &mut self.subscriptions,
             facts: &self.facts,
@@ -426,9 +467,13 @@ impl Feed {
         if self.plan.as_ref().is_some_and(|plan| !plan.has_callers()) {
             return None;
         }
-        let Reading::Rights(rights) = planner.read(Topic::Rights)? else { return None };
-        let Planned { plan: new, forbidden } =
-            planner.of_callers(proxy, &self.status.services, &rights)?;
+        let Reading::Rights(rights) = planner.read(Topic::Rights)? else {
+            return None;
+        };
+        let Planned {
+            plan: new,
+            forbidden,
+        } = planner.of_callers(proxy, &self.status.services, &rights)?;
         match &mut self.plan {
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new, &forbidden)
@@ -455,21 +500,35 @@ impl Feed {
             self.plan_bytes = size::of_plan(&plan);
             self.sent_plan = Some(plan.clone());
             self.status.version += 1;
-            updates.push(Update::Plan(Plan { version: self.status.version, ..plan }.into()));
+            updates.push(Update::Plan(
+                Plan {
+                    version: self.status.version,
+                    ..plan
+                }
+                .into(),
+            ));
         }
     }
 
     fn want_parts(&mut self) {
         let needs_certificates = |plan: &&Plan| !plan.is_partial || self.shortage.is_some();
-        let Some(plan) = self.plan.as_ref().filter(needs_certificates) else { return };
+        let Some(plan) = self.plan.as_ref().filter(needs_certificates) else {
+            return;
+        };
         for service in &plan.identities {
             let host_names = plan.host_names.clone();
-            self.subscriptions
-                .want(Reader::Proxy, Topic::Certificate { service: service.clone(), host_names });
+            self.subscriptions.want(
+                Reader::Proxy,
+                Topic::Certificate {
+                    service: service.clone(),
+                    host_names,
+                },
+            );
         }
         let targets = plan.targets.iter().filter(|_| !plan.is_partial);
         for target in targets.filter(|target| target.source.kind != SourceKind::Address) {
-            self.subscriptions.want(Reader::Proxy, Topic::Instances(target.source.clone()));
+            self.subscriptions
+                .want(Reader::Proxy, Topic::Instances(target.source.clone()));
         }
     }
 }

@@ -40,7 +40,10 @@ impl Client {
     }
 
     fn start(subject: Subject) -> Client {
-        let facts = AgentFacts { datacenter: "east".to_owned(), ..AgentFacts::default() };
+        let facts = AgentFacts {
+            datacenter: "east".to_owned(),
+            ..AgentFacts::default()
+        };
         let mut client = Client {
             feed: Feed::new(subject, facts, FeedStatus::default()),
             subscriptions: BTreeMap::new(),
@@ -75,7 +78,10 @@ impl Client {
 
     fn read(&self, id: SubscriptionId, subscription: &Subscription) -> Option<Input> {
         if self.is_token_deleted && subscription.reader == Reader::Proxy {
-            let denial = ReadError { is_denial: true, text: "ACL not found".to_owned() };
+            let denial = ReadError {
+                is_denial: true,
+                text: "ACL not found".to_owned(),
+            };
             return Some(Input::Read(id, Err(denial)));
         }
         let reading = match &subscription.topic {
@@ -99,7 +105,10 @@ impl Client {
                     trust_domain: String::new(),
                     roots: String::new(),
                 };
-                Reading::Certificate { certificate, end_s: CERTIFICATE_END_S }
+                Reading::Certificate {
+                    certificate,
+                    end_s: CERTIFICATE_END_S,
+                }
             }
             _ => return None,
         };
@@ -116,7 +125,11 @@ impl Client {
 
     fn advance_to(&mut self, now_s: u64) {
         self.now_s = now_s;
-        if self.feed.deadline_s().is_some_and(|deadline_s| deadline_s <= now_s) {
+        if self
+            .feed
+            .deadline_s()
+            .is_some_and(|deadline_s| deadline_s <= now_s)
+        {
             self.step(Input::Wake);
         }
     }
@@ -140,13 +153,21 @@ impl Client {
 
     fn answer(&mut self, datacenter: &str, rank: FailoverRank, has_leader: bool) {
         let (id, instances) = self.instances_in(datacenter);
-        let reading = Reading::Instances { instances, is_hidden: false, rank, has_leader };
+        let reading = Reading::Instances {
+            instances,
+            is_hidden: false,
+            rank,
+            has_leader,
+        };
         self.step(Input::Read(id, Ok(reading)));
     }
 
     fn fail(&mut self, datacenter: &str) {
         let (id, _) = self.instances_in(datacenter);
-        let error = ReadError { is_denial: false, text: "No cluster leader".to_owned() };
+        let error = ReadError {
+            is_denial: false,
+            text: "No cluster leader".to_owned(),
+        };
         self.step(Input::Read(id, Err(error)));
     }
 
@@ -159,16 +180,29 @@ impl Client {
                 &route.splits.first().unwrap().targets
             }
         };
-        let targets = positions.iter().map(|position| self.plan.targets.get(*position).unwrap());
-        targets.map(|target| target.source.datacenter.as_str()).collect()
+        let targets = positions
+            .iter()
+            .map(|position| self.plan.targets.get(*position).unwrap());
+        targets
+            .map(|target| target.source.datacenter.as_str())
+            .collect()
     }
 
     fn allows_web(&self) -> bool {
-        self.site(Role::Inbound).intentions.iter().find(|rule| rule.is_for("web")).unwrap().allows
+        self.site(Role::Inbound)
+            .intentions
+            .iter()
+            .find(|rule| rule.is_for("web"))
+            .unwrap()
+            .allows
     }
 
     fn site(&self, role: Role) -> &Site {
-        let listener = self.plan.listeners.iter().find(|listener| listener.role == role);
+        let listener = self
+            .plan
+            .listeners
+            .iter()
+            .find(|listener| listener.role == role);
         listener.unwrap().sites.first().unwrap()
     }
 }

@@ -49,7 +49,11 @@ impl Planner<'_> {
     pub fn of_proxy(&mut self, proxy: &Registration, rights: &Rights) -> Option<Planned> {
         // A terminating gateway has the certificates of its services.
         let is_gateway = proxy.kind == ProxyKind::TerminatingGateway;
-        let access = if is_gateway { Access::Write } else { Access::Read };
+        let access = if is_gateway {
+            Access::Write
+        } else {
+            Access::Read
+        };
         let may_use = |name: &str| rights.allows(Resource::Service.need(access, name));
         self.plan(proxy, &may_use)
     }
@@ -72,14 +76,23 @@ impl Planner<'_> {
         rights: &Rights,
     ) -> Option<Planned> {
         if proxy.kind == ProxyKind::IngressGateway {
-            let plan = Plan { is_partial: true, ..Plan::default() };
-            return Some(Planned { plan, forbidden: Vec::new() });
+            let plan = Plan {
+                is_partial: true,
+                ..Plan::default()
+            };
+            return Some(Planned {
+                plan,
+                forbidden: Vec::new(),
+            });
         }
         let mut proxy = proxy.clone();
         proxy.proxy.upstreams = None;
         let is_own = |name: &str| services.iter().any(|service| service == name);
         let may_use = |name: &str| is_own(name) && rights.allows(Resource::Service.read(name));
-        let Planned { mut plan, mut forbidden } = self.plan(&proxy, &may_use)?;
+        let Planned {
+            mut plan,
+            mut forbidden,
+        } = self.plan(&proxy, &may_use)?;
         plan.make_partial();
         forbidden.retain(|name| is_own(name));
         Some(Planned { plan, forbidden })
@@ -87,7 +100,11 @@ impl Planner<'_> {
 
     fn plan(&mut self, proxy: &Registration, may_use: &dyn Fn(&str) -> bool) -> Option<Planned> {
         let policy = self.read(Topic::DefaultPolicy);
-        let Scope { services, gateway_entry, wildcard } = self.scope(proxy)?;
+        let Scope {
+            services,
+            gateway_entry,
+            wildcard,
+        } = self.scope(proxy)?;
         let (chains, forbidden): (Vec<_>, Vec<_>) =
             services.into_iter().partition(|name| may_use(name));
         let destinations = match proxy.kind {
@@ -95,9 +112,17 @@ impl Planner<'_> {
             ProxyKind::IngressGateway => Vec::new(),
             ProxyKind::TerminatingGateway => chains.clone(),
         };
-        let rows =
-            [gateway_entry, self.entries(EntryQuery::Related { chains, destinations })?].concat();
-        let Reading::DefaultPolicy { allows } = policy? else { return None };
+        let rows = [
+            gateway_entry,
+            self.entries(EntryQuery::Related {
+                chains,
+                destinations,
+            })?,
+        ]
+        .concat();
+        let Reading::DefaultPolicy { allows } = policy? else {
+            return None;
+        };
         let inputs = PlanInputs {
             entries: &EntryTables::of(&rows),
             datacenter: &self.facts.datacenter,
@@ -112,7 +137,8 @@ impl Planner<'_> {
             plan::open_to_ipv6(&mut plan);
         }
         if !self.facts.merges_defaults {
-            plan.warnings.push("the proxy ignores enable_central_service_config".to_owned());
+            plan.warnings
+                .push("the proxy ignores enable_central_service_config".to_owned());
         }
         Some(Planned { plan, forbidden })
     }
@@ -122,7 +148,10 @@ impl Planner<'_> {
         let services = [DirectName::parse(name).service.to_owned()].into_iter();
         let (chains, forbidden): (Vec<_>, Vec<_>) =
             services.partition(|service| rights.allows(Resource::Service.read(service)));
-        let rows = self.entries(EntryQuery::Related { chains, destinations: Vec::new() })?;
+        let rows = self.entries(EntryQuery::Related {
+            chains,
+            destinations: Vec::new(),
+        })?;
         let inputs = PlanInputs {
             entries: &EntryTables::of(&rows),
             datacenter: &self.facts.datacenter,
@@ -143,7 +172,10 @@ impl Planner<'_> {
             });
         }
         let name = proxy.service.clone();
-        let query = EntryQuery::Get { kind: proxy.kind.to_string(), name: name.clone() };
+        let query = EntryQuery::Get {
+            kind: proxy.kind.to_string(),
+            name: name.clone(),
+        };
         let gateway_entry = self.entries(query)?;
         let mut wildcard = Vec::new();
         if gateway_entry.iter().any(|row| row.links_to(WILDCARD)) {
@@ -152,10 +184,16 @@ impl Planner<'_> {
             };
             wildcard = names;
         }
-        let linked =
-            gateway_entry.iter().flat_map(|row| &row.links).filter(|link| *link != WILDCARD);
+        let linked = gateway_entry
+            .iter()
+            .flat_map(|row| &row.links)
+            .filter(|link| *link != WILDCARD);
         let services = linked.chain([&name]).chain(&wildcard).cloned().collect();
-        Some(Scope { services, gateway_entry, wildcard })
+        Some(Scope {
+            services,
+            gateway_entry,
+            wildcard,
+        })
     }
 
     fn entries(&mut self, query: EntryQuery) -> Option<Vec<Arc<EntryRow>>> {

@@ -43,9 +43,15 @@ impl ProxyRecord {
             }
             self.registration = registration.clone();
         }
-        let known_end_s = self.find(&digest).map_or(0, |token| token.certificate_end_s);
+        let known_end_s = self
+            .find(&digest)
+            .map_or(0, |token| token.certificate_end_s);
         let certificate_end_s = status.certificate_end_s.max(known_end_s);
-        let used = UsedToken { digest, certificate_end_s, services: status.services.clone() };
+        let used = UsedToken {
+            digest,
+            certificate_end_s,
+            services: status.services.clone(),
+        };
         let has_new_token = certificate_end_s > 0 && self.find(&digest) != Some(&used);
         if has_new_token {
             self.tokens.retain(|token| token.digest != digest);

@@ -132,7 +132,10 @@ impl Roster {
             let member = Member::new(record, now_s, now_s + RETURN_AFTER_START_S_MAX);
             (member.record.registration.id.clone(), member)
         };
-        Roster { members: records.into_iter().map(member).collect(), ..Roster::default() }
+        Roster {
+            members: records.into_iter().map(member).collect(),
+            ..Roster::default()
+        }
     }
 
     /// Notes where the machine's clock stands. Setting it shortens and extends no wait.
@@ -141,7 +144,10 @@ impl Roster {
     }
 
     pub fn records(&self) -> Vec<ProxyRecord> {
-        self.members.values().map(|member| member.record.clone()).collect()
+        self.members
+            .values()
+            .map(|member| member.record.clone())
+            .collect()
     }
 
     /// `random` begins the versions of its plans, so that nobody else can confirm one.
@@ -154,11 +160,22 @@ impl Roster {
         now_s: u64,
         random: u64,
     ) -> Result<Admission, Refusal> {
-        let Applicant { id, registration, rights, token, is_running, confirms_plans } = applicant;
+        let Applicant {
+            id,
+            registration,
+            rights,
+            token,
+            is_running,
+            confirms_plans,
+        } = applicant;
         if let Some(member) = self.members.get_mut(&id) {
             member.forget_ended_tokens(now_s, self.calendar);
         }
-        let record = self.members.get(&id).map(|member| &member.record).filter(|_| is_running);
+        let record = self
+            .members
+            .get(&id)
+            .map(|member| &member.record)
+            .filter(|_| is_running);
         let is_deregistered = registration.is_none();
         let registration =
             registration.or_else(|| record.map(|record| record.registration.clone()));
@@ -166,7 +183,11 @@ impl Roster {
         let record = record.filter(|record| record.registration.service == registration.service);
         let used = record.and_then(|record| record.find(&token));
         let may_still_serve = used.is_some();
-        let UsedToken { certificate_end_s, services, .. } = used.cloned().unwrap_or_default();
+        let UsedToken {
+            certificate_end_s,
+            services,
+            ..
+        } = used.cloned().unwrap_or_default();
         let permitted = rights
             .and_then(|rights| rights.require(Resource::Service.write(&registration.service)));
         let is_revoked = match permitted {
@@ -174,8 +195,10 @@ impl Roster {
             Err(_) if may_still_serve => true,
             Err(denial) => {
                 // Anybody can ask with a wrong token, which says nothing of a connected proxy.
-                let is_away =
-                    self.members.get(&id).is_none_or(|member| member.connections.is_empty());
+                let is_away = self
+                    .members
+                    .get(&id)
+                    .is_none_or(|member| member.connections.is_empty());
                 if is_away && self.refused_at_s.len() < MEMBERS_MAX {
                     self.refused_at_s.insert(id, now_s);
                 }
@@ -195,7 +218,10 @@ impl Roster {
         self.last_connection += 1;
         let connection = ConnectionId(self.last_connection);
         let member = self.members.entry(id.clone()).or_insert_with(|| {
-            let record = ProxyRecord { registration: registration.clone(), tokens: Vec::new() };
+            let record = ProxyRecord {
+                registration: registration.clone(),
+                tokens: Vec::new(),
+            };
             Member::new(record, now_s, now_s)
         });
         let new = Connection {
@@ -209,7 +235,11 @@ impl Roster {
         };
         self.index.insert(new.index_keys(connection), &id);
         member.connections.insert(connection, new);
-        Ok(Admission { connection, registration, status })
+        Ok(Admission {
+            connection,
+            registration,
+            status,
+        })
     }
 
     /// Takes the state of a feed after a step.
@@ -220,10 +250,17 @@ impl Roster {
         status: &FeedStatus,
         now_s: u64,
     ) -> RosterChange {
-        let Some(Member { record, connections, .. }) = self.members.get_mut(&proxy.id) else {
+        let Some(Member {
+            record,
+            connections,
+            ..
+        }) = self.members.get_mut(&proxy.id)
+        else {
             return RosterChange::Nothing;
         };
-        let Some(connection) = connections.get_mut(&id) else { return RosterChange::Nothing };
+        let Some(connection) = connections.get_mut(&id) else {
+            return RosterChange::Nothing;
+        };
         if connection.status == *status && record.registration == *proxy {
             return RosterChange::Nothing;
         }
@@ -234,8 +271,15 @@ impl Roster {
         let before = std::mem::replace(&mut connection.status, status.clone());
         self.index.insert(connection.index_keys(id), &proxy.id);
         let has_new_record = !status.is_revoked && record.renew(proxy, connection.token, status);
-        let is_only_plan = FeedStatus { version: status.version, ..before } == *status;
-        if is_only_plan && !has_new_record { RosterChange::Plan } else { RosterChange::Facts }
+        let is_only_plan = FeedStatus {
+            version: status.version,
+            ..before
+        } == *status;
+        if is_only_plan && !has_new_record {
+            RosterChange::Plan
+        } else {
+            RosterChange::Facts
+        }
     }
 
     /// A proxy says that the plan with this version is in effect, except for a `fault`. False if
@@ -269,7 +313,9 @@ impl Roster {
     pub fn note_alive(&mut self, version: u64, now_s: u64) -> bool {
         let found = self.index.with_version(version).into_iter().next();
         let found = found.and_then(|(id, proxy)| find_connection(&mut self.members, &proxy, id));
-        let Some(connection) = found else { return false };
+        let Some(connection) = found else {
+            return false;
+        };
         let is_news = connection.alive_at_s.is_none() || connection.silent_since_s(now_s).is_some();
         connection.alive_at_s = Some(now_s);
         is_news
@@ -277,7 +323,10 @@ impl Roster {
 
     /// The next time at which a proxy counts as hung, unless it gives a sign of life before.
     pub fn next_silence_s(&self, now_s: u64) -> Option<u64> {
-        let connections = self.members.values().flat_map(|member| member.connections.values());
+        let connections = self
+            .members
+            .values()
+            .flat_map(|member| member.connections.values());
         let ends = connections.filter_map(|own| Some(own.alive_at_s? + SILENCE_S_MAX));
         ends.filter(|end_s| now_s < *end_s).min()
     }
@@ -298,30 +347,44 @@ impl Roster {
 
     /// Forgets the proxies that have ended, or that can take no call any more.
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
-        self.refused_at_s.retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);
+        self.refused_at_s
+            .retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);
         self.members.retain(|id, member| {
             member.forget_ended_tokens(now_s, self.calendar);
             let may_still_serve = !member.record.tokens.is_empty();
             let may_return = is_registered(id) || now_s < member.left_s + ABSENCE_S_MAX;
             member.is_expected(now_s) || may_still_serve && may_return
         });
-        let absent = self.members.iter().filter(|(_, member)| member.connections.is_empty());
+        let absent = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.connections.is_empty());
         let mut absent = Vec::from_iter(absent.map(|(id, member)| (member.left_s, id.clone())));
         absent.order();
-        for (_, id) in absent.iter().take(self.members.len().saturating_sub(MEMBERS_MAX)) {
+        for (_, id) in absent
+            .iter()
+            .take(self.members.len().saturating_sub(MEMBERS_MAX))
+        {
             self.members.remove(id);
         }
     }
 
     /// The port on which this proxy may be listening.
     pub fn port(&self, proxy: &str) -> Option<u16> {
-        self.members.get(proxy).map(|member| member.record.registration.port)
+        self.members
+            .get(proxy)
+            .map(|member| member.record.registration.port)
     }
 
     /// The ports on which a proxy may be listening, whether or not it is registered, with its id.
     pub fn held_ports(&self, now_s: u64) -> Vec<(u16, String)> {
-        let present = self.members.iter().filter(|(_, member)| member.is_expected(now_s));
-        present.map(|(id, member)| (member.record.registration.port, id.clone())).collect()
+        let present = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.is_expected(now_s));
+        present
+            .map(|(id, member)| (member.record.registration.port, id.clone()))
+            .collect()
     }
 
     /// The ids of the proxies that are connected, have valid tokens, and do not hang.
@@ -332,14 +395,19 @@ impl Roster {
                     !connection.status.is_revoked && connection.silent_since_s(now_s).is_none()
                 })
         };
-        let members = self.members.iter().filter(|(_, member)| is_authorized(member));
+        let members = self
+            .members
+            .iter()
+            .filter(|(_, member)| is_authorized(member));
         members.map(|(id, _)| id.clone()).collect_set()
     }
 
     /// The proxies that lack a part of their configuration, by their ids.
     pub fn faults(&self, now_s: u64) -> BTreeMap<String, ProxyState> {
-        let states =
-            self.members.iter().map(|(id, member)| (id, member.state(now_s, self.calendar)));
+        let states = self
+            .members
+            .iter()
+            .map(|(id, member)| (id, member.state(now_s, self.calendar)));
         let faults = states.filter(|(_, state)| *state != ProxyState::default());
         let mut faults = faults.map(|(id, state)| (id.clone(), state)).collect_map();
         for id in self.refused_at_s.keys() {
@@ -354,14 +422,21 @@ impl Roster {
     /// [`Roster::next_overdue_s`] and [`Roster::next_silence_s`].
     pub fn is_settled(&self, now_s: u64) -> bool {
         self.refused_at_s.is_empty()
-            && self.members.values().all(|member| member.expected_until_s <= now_s)
+            && self
+                .members
+                .values()
+                .all(|member| member.expected_until_s <= now_s)
     }
 }
 
 impl Member {
     fn new(record: ProxyRecord, now_s: u64, expected_until_s: u64) -> Member {
         Member {
-            token_left_s: record.tokens.iter().map(|token| (token.digest, now_s)).collect(),
+            token_left_s: record
+                .tokens
+                .iter()
+                .map(|token| (token.digest, now_s))
+                .collect(),
             record,
             connections: SortedMap::new(),
             left_s: now_s,
@@ -374,13 +449,16 @@ impl Member {
     /// until its certificate has expired and the proxy has been away for [`ABSENCE_S_MAX`].
     fn forget_ended_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
-            let is_connected =
-                self.connections.values().any(|connection| connection.token == token.digest);
+            let is_connected = self
+                .connections
+                .values()
+                .any(|connection| connection.token == token.digest);
             let left_s = self.token_left_s.get(&token.digest);
             let may_return = left_s.is_some_and(|left_s| now_s < left_s + ABSENCE_S_MAX);
             calendar.date_s(now_s) < token.certificate_end_s || is_connected || may_return
         });
-        self.token_left_s.retain(|digest, _| self.record.find(digest).is_some());
+        self.token_left_s
+            .retain(|digest, _| self.record.find(digest).is_some());
     }
 
     fn is_expected(&self, now_s: u64) -> bool {
@@ -392,14 +470,20 @@ impl Member {
         if self.connections.is_empty() && is_overdue {
             let since = calendar.shown(self.left_s);
             let why = format!("it has not been connected to its agent since {since}");
-            return ProxyState { outdated: Some(why), ..ProxyState::default() };
+            return ProxyState {
+                outdated: Some(why),
+                ..ProxyState::default()
+            };
         }
         ProxyState {
             outdated: self
                 .connections
                 .values()
                 .find_map(|connection| connection.why_outdated(now_s, calendar)),
-            is_revoked: self.connections.values().any(|connection| connection.status.is_revoked),
+            is_revoked: self
+                .connections
+                .values()
+                .any(|connection| connection.status.is_revoked),
             forbidden: self
                 .connections
                 .values()
@@ -420,7 +504,8 @@ impl Connection {
     }
 
     fn due_s(&self) -> Option<u64> {
-        self.unconfirmed_since_s.map(|since_s| since_s + CONFIRMATION_S_MAX)
+        self.unconfirmed_since_s
+            .map(|since_s| since_s + CONFIRMATION_S_MAX)
     }
 
     fn is_overdue(&self, now_s: u64) -> bool {
@@ -432,20 +517,35 @@ impl Connection {
     }
 
     fn why_outdated(&self, now_s: u64, calendar: Calendar) -> Option<String> {
-        if let Some(since_s) = self.silent_since_s(now_s).filter(|_| self.status.problem.is_none())
+        if let Some(since_s) = self
+            .silent_since_s(now_s)
+            .filter(|_| self.status.problem.is_none())
         {
             let since = calendar.shown(since_s);
-            return Some(format!("{NOTE_HANGS}, and has given no sign of life since {since}"));
+            return Some(format!(
+                "{NOTE_HANGS}, and has given no sign of life since {since}"
+            ));
         }
         if let Some(why) = &self.status.problem {
-            let whose = if self.status.is_revoked { " with its own token" } else { "" };
-            return Some(format!("its agent cannot read the current one{whose}: {why}"));
+            let whose = if self.status.is_revoked {
+                " with its own token"
+            } else {
+                ""
+            };
+            return Some(format!(
+                "its agent cannot read the current one{whose}: {why}"
+            ));
         }
         if let Some(why) = &self.fault {
             return Some(format!("it cannot use a part of the current one: {why}"));
         }
-        let since_s = self.unconfirmed_since_s.filter(|_| self.is_overdue(now_s))?;
-        Some(format!("it has not accepted the one of {}", calendar.shown(since_s)))
+        let since_s = self
+            .unconfirmed_since_s
+            .filter(|_| self.is_overdue(now_s))?;
+        Some(format!(
+            "it has not accepted the one of {}",
+            calendar.shown(since_s)
+        ))
     }
 }
 

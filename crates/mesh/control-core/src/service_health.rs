@@ -36,18 +36,28 @@ impl FailoverRank {
         only_passing: bool,
     ) -> FailoverRank {
         let gateway_rank = behind_gateways.map_or(FailoverRank::Normal, |instances| {
-            let ranks = usable(instances, only_passing).into_iter().map(FailoverRank::of_instance);
+            let ranks = usable(instances, only_passing)
+                .into_iter()
+                .map(FailoverRank::of_instance);
             ranks.min().unwrap_or(FailoverRank::Failing)
         });
         let ranks = usable(endpoints, only_passing).into_iter().map(|endpoint| {
             let own_rank = FailoverRank::of_instance(endpoint);
-            if is_gateway(endpoint) { own_rank.max(gateway_rank) } else { own_rank }
+            if is_gateway(endpoint) {
+                own_rank.max(gateway_rank)
+            } else {
+                own_rank
+            }
         });
         ranks.min().unwrap_or_default()
     }
 
     fn of_instance(row: &CheckServiceNode) -> FailoverRank {
-        if is_last_resort(row) { FailoverRank::Drained } else { FailoverRank::Normal }
+        if is_last_resort(row) {
+            FailoverRank::Drained
+        } else {
+            FailoverRank::Normal
+        }
     }
 }
 
@@ -85,7 +95,9 @@ pub fn usable(rows: &[CheckServiceNode], only_passing: bool) -> Vec<&CheckServic
     if only_passing {
         usable.retain(|row| is_passing(row));
     }
-    let health = usable.iter().map(|row| (!is_critical(row), panic_threshold(row)));
+    let health = usable
+        .iter()
+        .map(|row| (!is_critical(row), panic_threshold(row)));
     if MassFailure::of(health).is_none() {
         usable.retain(|row| !is_critical(row));
     }
@@ -99,11 +111,15 @@ pub fn is_gateway(row: &CheckServiceNode) -> bool {
 /// True if the row gets calls only while no other can take them: an operator has drained it, or it
 /// is a sidecar whose instance is not in the catalog.
 pub fn is_last_resort(row: &CheckServiceNode) -> bool {
-    row.checks.iter().any(|check| check.check_id.starts_with(SERVICE_DRAIN_CHECK))
+    row.checks
+        .iter()
+        .any(|check| check.check_id.starts_with(SERVICE_DRAIN_CHECK))
 }
 
 pub fn is_passing(row: &CheckServiceNode) -> bool {
-    row.checks.iter().all(|check| check.status == STATUS_PASSING)
+    row.checks
+        .iter()
+        .all(|check| check.status == STATUS_PASSING)
 }
 
 fn is_sidecar(row: &CheckServiceNode) -> bool {
@@ -111,23 +127,38 @@ fn is_sidecar(row: &CheckServiceNode) -> bool {
 }
 
 fn is_critical(row: &CheckServiceNode) -> bool {
-    row.checks.iter().any(|check| check.status == STATUS_CRITICAL)
+    row.checks
+        .iter()
+        .any(|check| check.status == STATUS_CRITICAL)
 }
 
 fn is_in_maintenance(row: &CheckServiceNode) -> bool {
-    row.checks.iter().any(|check| is_maintenance(&check.check_id))
+    row.checks
+        .iter()
+        .any(|check| is_maintenance(&check.check_id))
 }
 
 fn panic_threshold(row: &CheckServiceNode) -> Option<&str> {
-    row.service.meta.as_ref()?.get(PANIC_THRESHOLD).map(String::as_str)
+    row.service
+        .meta
+        .as_ref()?
+        .get(PANIC_THRESHOLD)
+        .map(String::as_str)
 }
 
 fn inherit(sidecar: &mut CheckServiceNode, instance: &CheckServiceNode) {
     // The sidecar has the checks of their common node already.
-    let of_service = instance.checks.iter().filter(|check| !check.service_id.is_empty());
+    let of_service = instance
+        .checks
+        .iter()
+        .filter(|check| !check.service_id.is_empty());
     let failing = of_service.filter(|check| check.status != STATUS_PASSING);
     sidecar.checks.extend(failing.cloned());
-    if sidecar.service.weights.is_none_or(|weights| weights == Weights::ONE) {
+    if sidecar
+        .service
+        .weights
+        .is_none_or(|weights| weights == Weights::ONE)
+    {
         sidecar.service.weights = instance.service.weights;
     }
 }
@@ -185,7 +216,10 @@ mod tests {
         for check in [DRAIN, MAINTENANCE, WARNING, CRITICAL] {
             let failing = row("", "db-1", &[check]);
             let instances = [failing.clone(), row("", "db-2", &[("http", "passing")])];
-            assert_eq!(joined(sidecar_of("db-1"), &instances).checks, failing.checks);
+            assert_eq!(
+                joined(sidecar_of("db-1"), &instances).checks,
+                failing.checks
+            );
             assert_eq!(joined(sidecar_of("db-2"), &instances).checks, []);
         }
     }
@@ -204,8 +238,14 @@ mod tests {
 
     #[test]
     fn a_sidecar_has_the_weights_of_its_instance_unless_it_has_its_own() {
-        let of_instance = Weights { passing: 9, warning: 0 };
-        let of_sidecar = Weights { passing: 3, warning: 2 };
+        let of_instance = Weights {
+            passing: 9,
+            warning: 0,
+        };
+        let of_sidecar = Weights {
+            passing: 3,
+            warning: 2,
+        };
         let mut instance = row("", "db-1", &[]);
         instance.service.weights = Some(of_instance);
         let instances = [instance];
@@ -223,7 +263,10 @@ mod tests {
         for instances in [vec![elsewhere], Vec::new()] {
             let orphan = joined(sidecar_of("db-1"), &instances);
             assert!(is_last_resort(&orphan) && is_passing(&orphan));
-            assert_eq!(FailoverRank::of(&[orphan], None, true), FailoverRank::Drained);
+            assert_eq!(
+                FailoverRank::of(&[orphan], None, true),
+                FailoverRank::Drained
+            );
         }
     }
 
@@ -237,11 +280,17 @@ mod tests {
             (vec![CRITICAL, MAINTENANCE], false, FailoverRank::Failing),
             (vec![], false, FailoverRank::Failing),
         ] {
-            let instances: Vec<_> = checks.iter().map(|check| row("", "db", &[*check])).collect();
+            let instances: Vec<_> = checks
+                .iter()
+                .map(|check| row("", "db", &[*check]))
+                .collect();
             let rank = FailoverRank::of(&gateways, Some(&instances), only_passing);
             assert_eq!(rank, expected, "{checks:?}");
         }
-        assert_eq!(FailoverRank::of(&gateways, None, false), FailoverRank::Normal);
+        assert_eq!(
+            FailoverRank::of(&gateways, None, false),
+            FailoverRank::Normal
+        );
     }
 
     #[test]
@@ -249,6 +298,9 @@ mod tests {
         let gateways = [row(kind::TERMINATING, "gateway", &[])];
         let mut instance = row("", "db", &[CRITICAL]);
         instance.service.meta = Some([(PANIC_THRESHOLD.to_owned(), "50".to_owned())].into());
-        assert_eq!(FailoverRank::of(&gateways, Some(&[instance]), false), FailoverRank::Normal);
+        assert_eq!(
+            FailoverRank::of(&gateways, Some(&[instance]), false),
+            FailoverRank::Normal
+        );
     }
 }

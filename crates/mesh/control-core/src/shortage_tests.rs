@@ -51,7 +51,11 @@ impl Proxy {
                 Topic::Rights => Reading::Rights(Rights::All),
                 Topic::DefaultPolicy => Reading::DefaultPolicy { allows: true },
                 Topic::Entries(EntryQuery::Related { chains, .. }) => {
-                    let count = if chains.contains(&"api".to_owned()) { 3 } else { 2 };
+                    let count = if chains.contains(&"api".to_owned()) {
+                        3
+                    } else {
+                        2
+                    };
                     Reading::Entries(rows.iter().take(count).cloned().collect())
                 }
                 _ => return None,
@@ -61,7 +65,8 @@ impl Proxy {
         let mut inputs = Vec::from_iter(self.topics.iter().filter_map(read).chain([Input::Wake]));
         while let Some(input) = inputs.pop() {
             let mut effects = self.feed.step(input, now_s);
-            self.feed.fit(&mut effects, &mut self.memory, self.is_running, now_s)?;
+            self.feed
+                .fit(&mut effects, &mut self.memory, self.is_running, now_s)?;
             for effect in effects {
                 match effect {
                     Effect::Subscribe(id, Subscription { topic, .. }) => {
@@ -79,7 +84,9 @@ impl Proxy {
 
     /// Whether web may call, and the number of routes to api.
     fn state(&self) -> (bool, usize) {
-        let [inbound, upstream] = &*self.plan.listeners else { panic!("{:?}", self.plan) };
+        let [inbound, upstream] = &*self.plan.listeners else {
+            panic!("{:?}", self.plan)
+        };
         let rules = &inbound.sites.first().unwrap().intentions;
         let rule = rules.iter().find(|rule| rule.is_for("web")).unwrap();
         (rule.allows, upstream.sites.first().unwrap().routes.len())
@@ -103,8 +110,16 @@ fn a_running_proxy_gets_intentions_and_certificates_until_its_routes_fit_again()
     ] {
         proxy.follow(routes, &web(action), now_s).unwrap();
         assert_eq!(proxy.state(), expected, "at {now_s}");
-        assert_eq!(proxy.feed.status().problem.is_some(), expected.1 != routes + 1);
-        assert!(proxy.topics.values().any(|topic| matches!(topic, Topic::Certificate { .. })));
+        assert_eq!(
+            proxy.feed.status().problem.is_some(),
+            expected.1 != routes + 1
+        );
+        assert!(
+            proxy
+                .topics
+                .values()
+                .any(|topic| matches!(topic, Topic::Certificate { .. }))
+        );
     }
 }
 
@@ -113,7 +128,9 @@ fn intentions_that_do_not_fit_deny_all_callers() {
     let mut proxy = Proxy::new(true);
     proxy.follow(1, &web("allow"), 0).unwrap();
     let source = |number| json!({ "Name": format!("s{number}"), "Action": "deny" });
-    proxy.follow(1, &(0..3000).map(source).collect(), 0).unwrap();
+    proxy
+        .follow(1, &(0..3000).map(source).collect(), 0)
+        .unwrap();
     assert_eq!(proxy.state(), (false, 2));
     proxy.follow(1, &web("allow"), 0).unwrap();
     assert_eq!(proxy.state(), (true, 2));

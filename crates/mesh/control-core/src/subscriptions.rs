@@ -104,12 +104,22 @@ pub(crate) struct Slot {
 impl Subscriptions {
     pub fn want(&mut self, reader: Reader, topic: Topic) -> &Slot {
         let subscription = Subscription { reader, topic };
-        let slot = self.slots.entry(subscription).or_insert_with_key(|subscription| {
-            self.last_id += 1;
-            let id = SubscriptionId(self.last_id);
-            self.effects.push(Effect::Subscribe(id, subscription.clone()));
-            Slot { id, reading: None, error: None, reading_bytes: 0, is_wanted: true }
-        });
+        let slot = self
+            .slots
+            .entry(subscription)
+            .or_insert_with_key(|subscription| {
+                self.last_id += 1;
+                let id = SubscriptionId(self.last_id);
+                self.effects
+                    .push(Effect::Subscribe(id, subscription.clone()));
+                Slot {
+                    id,
+                    reading: None,
+                    error: None,
+                    reading_bytes: 0,
+                    is_wanted: true,
+                }
+            });
         slot.is_wanted = true;
         slot
     }
@@ -135,7 +145,10 @@ impl Subscriptions {
 
     /// About as much memory as they take.
     pub fn bytes(&self) -> usize {
-        self.slots.values().map(|slot| SUBSCRIPTION_BYTES + slot.reading_bytes).sum()
+        self.slots
+            .values()
+            .map(|slot| SUBSCRIPTION_BYTES + slot.reading_bytes)
+            .sum()
     }
 
     /// Why the plan may be old.
@@ -146,7 +159,9 @@ impl Subscriptions {
             let is_own_denial = |error: &&ReadError| {
                 error.is_denial && (*reader, topic) == (Reader::Proxy, &Topic::Rights)
             };
-            slot.error.as_ref().filter(|error| !topic.is_part() && !is_own_denial(error))
+            slot.error
+                .as_ref()
+                .filter(|error| !topic.is_part() && !is_own_denial(error))
         });
         errors.next()
     }
@@ -156,9 +171,10 @@ impl Slot {
     pub fn store(&mut self, reading: Reading) {
         self.reading_bytes = match &reading {
             // On a client agent, each feed has its own copy of the rows.
-            Reading::Entries(rows) => {
-                rows.iter().map(|row| size_of::<EntryRow>() + row.bytes()).sum()
-            }
+            Reading::Entries(rows) => rows
+                .iter()
+                .map(|row| size_of::<EntryRow>() + row.bytes())
+                .sum(),
             Reading::Wildcard(names) => 4 * names.heap_bytes(),
             Reading::Certificate { certificate, .. } => {
                 4 * (certificate.chain.len() + certificate.roots.len())
@@ -180,7 +196,9 @@ impl Topic {
     pub(crate) fn description(&self) -> String {
         match self {
             Topic::Certificate { service, .. } => format!("a certificate for {service:?}"),
-            Topic::Instances(Source { name, datacenter, .. }) => {
+            Topic::Instances(Source {
+                name, datacenter, ..
+            }) => {
                 format!("the instances of {name:?} in {datacenter}")
             }
             _ => "the configuration".to_owned(),

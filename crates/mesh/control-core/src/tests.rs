@@ -32,8 +32,16 @@ fn applicant() -> Applicant {
 /// The proxy has been sent one plan and a certificate at the time 0.
 fn with_proxy() -> (Roster, ConnectionId, FeedStatus) {
     let mut roster = Roster::default();
-    let Admission { connection, registration, status } = roster.admit(applicant(), 0, 14).unwrap();
-    let status = FeedStatus { version: status.version + 1, certificate_end_s: END_S, ..status };
+    let Admission {
+        connection,
+        registration,
+        status,
+    } = roster.admit(applicant(), 0, 14).unwrap();
+    let status = FeedStatus {
+        version: status.version + 1,
+        certificate_end_s: END_S,
+        ..status
+    };
     roster.update(connection, &registration, &status, 0);
     (roster, connection, status)
 }
@@ -41,24 +49,53 @@ fn with_proxy() -> (Roster, ConnectionId, FeedStatus) {
 #[test]
 fn a_deleted_token_gets_only_back_what_it_had() {
     let saved = serde_json::to_vec(&with_proxy().0.records()).unwrap();
-    let deleted = || Applicant { rights: Err(Denial::UnknownToken), ..applicant() };
+    let deleted = || Applicant {
+        rights: Err(Denial::UnknownToken),
+        ..applicant()
+    };
     let admit = |applicant, now_s| {
         let mut roster = Roster::restore(serde_json::from_slice(&saved).unwrap(), now_s);
-        roster.admit(applicant, now_s, 0).map(|admission| admission.status.is_revoked)
+        roster
+            .admit(applicant, now_s, 0)
+            .map(|admission| admission.status.is_revoked)
     };
     assert_eq!(admit(deleted(), END_S - 1), Ok(true));
     for (applicant, now_s) in [
-        (Applicant { token: [2; 32], ..deleted() }, 0),
-        (Applicant { is_running: false, ..deleted() }, 0),
-        (Applicant { registration: Some(sidecar_of("bank")), ..deleted() }, 0),
+        (
+            Applicant {
+                token: [2; 32],
+                ..deleted()
+            },
+            0,
+        ),
+        (
+            Applicant {
+                is_running: false,
+                ..deleted()
+            },
+            0,
+        ),
+        (
+            Applicant {
+                registration: Some(sidecar_of("bank")),
+                ..deleted()
+            },
+            0,
+        ),
     ] {
-        assert_eq!(admit(applicant, now_s), Err(Refusal::Denied(Denial::UnknownToken)));
+        assert_eq!(
+            admit(applicant, now_s),
+            Err(Refusal::Denied(Denial::UnknownToken))
+        );
     }
 }
 
 #[test]
 fn a_deleted_token_ends_once_its_certificate_has_expired_and_its_proxy_has_stayed_away() {
-    let deleted = || Applicant { rights: Err(Denial::UnknownToken), ..applicant() };
+    let deleted = || Applicant {
+        rights: Err(Denial::UnknownToken),
+        ..applicant()
+    };
     for (absence_s, is_admitted) in [(599, true), (600, false)] {
         let (mut roster, connection, _) = with_proxy();
         let left_s = 2 * END_S;
@@ -66,9 +103,21 @@ fn a_deleted_token_ends_once_its_certificate_has_expired_and_its_proxy_has_staye
         let mut restarted = Roster::restore(roster.records(), left_s);
         roster.disconnect("proxy", connection, left_s);
         // A successor with another token does not keep the deleted one alive.
-        roster.admit(Applicant { token: [2; 32], ..applicant() }, left_s, 0).unwrap();
+        roster
+            .admit(
+                Applicant {
+                    token: [2; 32],
+                    ..applicant()
+                },
+                left_s,
+                0,
+            )
+            .unwrap();
         for roster in [&mut roster, &mut restarted] {
-            assert_eq!(roster.admit(deleted(), left_s + absence_s, 0).is_ok(), is_admitted);
+            assert_eq!(
+                roster.admit(deleted(), left_s + absence_s, 0).is_ok(),
+                is_admitted
+            );
         }
     }
 }
@@ -76,7 +125,10 @@ fn a_deleted_token_ends_once_its_certificate_has_expired_and_its_proxy_has_staye
 #[test]
 fn a_clock_that_is_set_does_not_shorten_the_time_in_which_a_proxy_may_return() {
     const YEAR_S: i64 = 365 * 86_400;
-    let deleted = || Applicant { rights: Err(Denial::UnknownToken), ..applicant() };
+    let deleted = || Applicant {
+        rights: Err(Denial::UnknownToken),
+        ..applicant()
+    };
     for (absence_s, is_admitted) in [(599, true), (600, false)] {
         let (mut roster, connection, _) = with_proxy();
         roster.disconnect("proxy", connection, 0);
@@ -89,19 +141,35 @@ fn a_clock_that_is_set_does_not_shorten_the_time_in_which_a_proxy_may_return() {
 #[test]
 fn only_a_running_proxy_connects_without_its_registration() {
     let mut roster = with_proxy().0;
-    let gone = || Applicant { registration: None, ..applicant() };
+    let gone = || Applicant {
+        registration: None,
+        ..applicant()
+    };
     assert!(roster.admit(gone(), 1, 0).unwrap().status.is_deregistered);
-    let new = roster.admit(Applicant { is_running: false, ..gone() }, 1, 0);
+    let new = roster.admit(
+        Applicant {
+            is_running: false,
+            ..gone()
+        },
+        1,
+        0,
+    );
     assert_eq!(new.unwrap_err(), Refusal::Unknown("proxy".into()));
 }
 
 #[test]
 fn a_port_is_held_until_its_proxy_has_stayed_away() {
     let (mut roster, connection, _) = with_proxy();
-    assert_eq!((roster.port("proxy"), roster.port("other")), (Some(21000), None));
+    assert_eq!(
+        (roster.port("proxy"), roster.port("other")),
+        (Some(21000), None)
+    );
     roster.disconnect("proxy", connection, 100);
     assert_eq!(roster.held_ports(109), [(21000, "proxy".to_owned())]);
-    assert_eq!((roster.is_settled(109), roster.is_settled(110)), (false, true));
+    assert_eq!(
+        (roster.is_settled(109), roster.is_settled(110)),
+        (false, true)
+    );
     assert_eq!(roster.held_ports(110), []);
     for (is_registered, now_s, count) in [(false, 699, 1), (true, 700, 1), (false, 700, 0)] {
         roster.prune(&|_| is_registered, now_s);
@@ -115,18 +183,33 @@ fn a_proxy_that_is_silent_or_away_has_an_old_configuration() {
     let why = |roster: &Roster, now_s| roster.faults(now_s).remove("proxy")?.outdated;
     assert_eq!(why(&roster, 4), None);
     roster.confirm(status.version - 1, None, 4);
-    assert_eq!(why(&roster, 5).unwrap(), "it has not accepted the one of 1970-01-01T00:00:00Z");
+    assert_eq!(
+        why(&roster, 5).unwrap(),
+        "it has not accepted the one of 1970-01-01T00:00:00Z"
+    );
     roster.confirm(status.version, Some("db:\n no file"), 5);
-    assert!(why(&roster, 5).unwrap().ends_with("of the current one: db: no file"));
+    assert!(
+        why(&roster, 5)
+            .unwrap()
+            .ends_with("of the current one: db: no file")
+    );
     roster.confirm(status.version, None, 5);
     assert_eq!(why(&roster, 5), None);
     roster.disconnect("proxy", connection, 60);
-    assert!(why(&roster, 70).unwrap().ends_with("to its agent since 1970-01-01T00:01:00Z"));
+    assert!(
+        why(&roster, 70)
+            .unwrap()
+            .ends_with("to its agent since 1970-01-01T00:01:00Z")
+    );
 }
 
 #[test]
 fn a_proxy_whose_token_is_refused_is_named_unless_it_is_connected() {
-    let refused = || Applicant { rights: Err(Denial::UnknownToken), token: [2; 32], ..applicant() };
+    let refused = || Applicant {
+        rights: Err(Denial::UnknownToken),
+        token: [2; 32],
+        ..applicant()
+    };
     let (mut connected, ..) = with_proxy();
     let mut forgetful = Roster::default();
     for (roster, count) in [(&mut connected, 0), (&mut forgetful, 1)] {
@@ -153,7 +236,11 @@ fn only_a_proxy_that_has_given_a_sign_of_life_can_hang() {
     assert!(!roster.note_alive(status.version - 1, 110));
     assert_eq!(roster.next_silence_s(110), Some(113));
     assert!(roster.faults(112).is_empty() && roster.authorized(112).contains("proxy"));
-    assert!(roster.faults(113)["proxy"].to_string().starts_with("fails calls: it seems to hang"));
+    assert!(
+        roster.faults(113)["proxy"]
+            .to_string()
+            .starts_with("fails calls: it seems to hang")
+    );
     assert!(roster.authorized(113).is_empty() && roster.next_silence_s(113).is_none());
     assert!(roster.note_alive(status.version, 200) && roster.faults(200).is_empty());
 }
@@ -167,10 +254,18 @@ fn a_proxy_that_hangs_still_does_after_a_new_plan() {
         roster.note_alive(confirmed, 100);
         status.version += 1;
         roster.update(connection, &sidecar_of("web"), &status, changed_s);
-        assert!(roster.faults(130)["proxy"].to_string().contains("no sign of life"));
+        assert!(
+            roster.faults(130)["proxy"]
+                .to_string()
+                .contains("no sign of life")
+        );
         // One that runs on with the old plan is only out of date.
         roster.note_alive(confirmed, 130);
-        assert!(roster.faults(131)["proxy"].to_string().contains("has not accepted"));
+        assert!(
+            roster.faults(131)["proxy"]
+                .to_string()
+                .contains("has not accepted")
+        );
     }
 }
 
@@ -179,31 +274,77 @@ fn a_plan_that_is_confirmed_in_time_changes_no_facts() {
     let (mut roster, connection, mut status) = with_proxy();
     let proxy = sidecar_of("db");
     assert!(!roster.confirm(status.version, None, 4));
-    assert_eq!(roster.update(connection, &proxy, &status, 9), RosterChange::Nothing);
+    assert_eq!(
+        roster.update(connection, &proxy, &status, 9),
+        RosterChange::Nothing
+    );
     for now_s in [10, 12] {
         status.version += 1;
-        assert_eq!(roster.update(connection, &proxy, &status, now_s), RosterChange::Plan);
+        assert_eq!(
+            roster.update(connection, &proxy, &status, now_s),
+            RosterChange::Plan
+        );
     }
-    assert_eq!((roster.next_overdue_s(14), roster.next_overdue_s(15)), (Some(15), None));
+    assert_eq!(
+        (roster.next_overdue_s(14), roster.next_overdue_s(15)),
+        (Some(15), None)
+    );
     assert!(roster.faults(14).is_empty() && roster.faults(15).len() == 1);
-    assert!(roster.confirm(status.version, None, 15), "a late confirmation ends a fault");
+    assert!(
+        roster.confirm(status.version, None, 15),
+        "a late confirmation ends a fault"
+    );
     assert_eq!(roster.next_overdue_s(0), None);
-    for (fault, is_news) in [(Some("no file"), true), (Some("no file"), false), (None, true)] {
+    for (fault, is_news) in [
+        (Some("no file"), true),
+        (Some("no file"), false),
+        (None, true),
+    ] {
         assert_eq!(roster.confirm(status.version, fault, 16), is_news);
     }
 }
 
 #[test]
 fn a_plan_that_comes_with_anything_else_changes_the_facts() {
-    let plan = FeedStatus { version: 99, ..with_proxy().2 };
+    let plan = FeedStatus {
+        version: 99,
+        ..with_proxy().2
+    };
     for (proxy, status) in [
-        (Registration { port: 21001, ..sidecar_of("db") }, plan.clone()),
-        (sidecar_of("db"), FeedStatus { is_revoked: true, ..plan.clone() }),
-        (sidecar_of("db"), FeedStatus { forbidden: vec!["bank".into()], ..plan.clone() }),
-        (sidecar_of("db"), FeedStatus { certificate_end_s: END_S + 1, ..plan.clone() }),
+        (
+            Registration {
+                port: 21001,
+                ..sidecar_of("db")
+            },
+            plan.clone(),
+        ),
+        (
+            sidecar_of("db"),
+            FeedStatus {
+                is_revoked: true,
+                ..plan.clone()
+            },
+        ),
+        (
+            sidecar_of("db"),
+            FeedStatus {
+                forbidden: vec!["bank".into()],
+                ..plan.clone()
+            },
+        ),
+        (
+            sidecar_of("db"),
+            FeedStatus {
+                certificate_end_s: END_S + 1,
+                ..plan.clone()
+            },
+        ),
     ] {
         let (mut roster, connection, _) = with_proxy();
-        assert_eq!(roster.update(connection, &proxy, &status, 1), RosterChange::Facts);
+        assert_eq!(
+            roster.update(connection, &proxy, &status, 1),
+            RosterChange::Facts
+        );
     }
 }
 

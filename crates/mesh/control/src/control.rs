@@ -81,7 +81,11 @@ impl MeshControl {
     /// # Errors
     /// If the agent's configuration turns the mesh off.
     pub fn require_enabled(&self) -> Result<(), ControlError> {
-        if self.settings.is_enabled { Ok(()) } else { Err(ControlError::Disabled) }
+        if self.settings.is_enabled {
+            Ok(())
+        } else {
+            Err(ControlError::Disabled)
+        }
     }
 
     /// Lets a server do its part.
@@ -93,7 +97,9 @@ impl MeshControl {
         caller: &Caller,
         call: MeshCall,
     ) -> BoxFuture<'_, Result<MeshOutcome, ControlError>> {
-        let outcome = self.cluster.call(ServerCall::Mesh(call.into()), caller.clone());
+        let outcome = self
+            .cluster
+            .call(ServerCall::Mesh(call.into()), caller.clone());
         Box::pin(async {
             match outcome.await {
                 Ok(CallOutcome::Mesh(outcome)) => Ok(outcome),
@@ -113,17 +119,33 @@ impl MeshControl {
     }
 
     pub(crate) async fn server_status(&self) -> Result<ServerStatus, ControlError> {
-        let cache = || self.memory.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || {
+            self.memory
+                .status
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
         let known = *cache();
         if let Some((_, status)) = known.filter(|(at, _)| at.elapsed() < STATUS_AGE_MAX) {
             return Ok(status);
         }
-        let time_max = if known.is_some() { STATUS_WAIT_MAX } else { QUIET_TIME_MAX };
+        let time_max = if known.is_some() {
+            STATUS_WAIT_MAX
+        } else {
+            QUIET_TIME_MAX
+        };
         let answer = timeout(time_max, self.call(&Caller::Anonymous, MeshCall::Status)).await;
         let status = match (answer, known) {
-            (Ok(Ok(MeshOutcome::Status { denies_by_default, rotation_spread })), _) => {
-                ServerStatus { denies_by_default, rotation_spread }
-            }
+            (
+                Ok(Ok(MeshOutcome::Status {
+                    denies_by_default,
+                    rotation_spread,
+                })),
+                _,
+            ) => ServerStatus {
+                denies_by_default,
+                rotation_spread,
+            },
             (_, Some((_, status))) => status,
             (Ok(Err(error)), None) => return Err(error),
             (_, None) => return Err(ClusterError::NoLeader.into()),
@@ -155,13 +177,22 @@ impl MeshControl {
         known: &Arc<SharedAnswer>,
     ) -> Task<NextAnswer> {
         let index = known.answer().index;
-        let read = Read { wait: Some(Wait { index, max: QUIET_TIME_MAX }), ..Read::stale(caller) };
+        let read = Read {
+            wait: Some(Wait {
+                index,
+                max: QUIET_TIME_MAX,
+            }),
+            ..Read::stale(caller)
+        };
         let cluster = self.cluster.clone();
         let ending = self.ending.clone();
         let earliest_retry = Instant::now() + RETRY_PAUSE;
         boxed(async move {
-            let newer =
-                cluster.ask(query, read).await.ok().filter(|new| new.answer().index > index);
+            let newer = cluster
+                .ask(query, read)
+                .await
+                .ok()
+                .filter(|new| new.answer().index > index);
             if newer.is_none() || ending.is_cancelled() {
                 sleep_until(earliest_retry).await;
             }
@@ -171,7 +202,9 @@ impl MeshControl {
 
     /// The permissions of a caller, from a cache if it has them.
     pub(crate) async fn rights(&self, caller: &Caller) -> Result<Rights, ClusterError> {
-        self.cluster.rights(caller.clone(), Consistency::Stale).await
+        self.cluster
+            .rights(caller.clone(), Consistency::Stale)
+            .await
     }
 
     /// Like [`MeshControl::rights`], but asks a server if the cached permissions are not

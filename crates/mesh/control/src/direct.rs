@@ -21,7 +21,9 @@ impl Readable {
     /// # Errors
     /// If the client may not read the service in the name of a resource.
     pub fn require(&self, name: &str) -> Result<(), ControlError> {
-        Ok(self.rights.require(Resource::Service.read(DirectName::parse(name).service))?)
+        Ok(self
+            .rights
+            .require(Resource::Service.read(DirectName::parse(name).service))?)
     }
 
     /// A task that ends when the permissions or the services may have changed.
@@ -72,7 +74,11 @@ fn read_with_cached_rights(
             }
             read_with_cached_rights(control, caller, lists_services).await
         });
-        Ok(Readable { rights, services, next })
+        Ok(Readable {
+            rights,
+            services,
+            next,
+        })
     })
 }
 

@@ -48,11 +48,17 @@ impl EntryWaits {
     ) -> NextAnswer {
         let wait = self.join(key, &known);
         let next = wait.next.get_or_init(|| ask(known.shared())).await;
-        next.clone().filter(|next| next.answer().index >= index(&known))
+        next.clone()
+            .filter(|next| next.answer().index >= index(&known))
     }
 
     fn join(&self, key: WaitKey, known: &EntryRows) -> Arc<SharedWait> {
-        let new = || Arc::new(SharedWait { known: known.share(), next: OnceCell::new() });
+        let new = || {
+            Arc::new(SharedWait {
+                known: known.share(),
+                next: OnceCell::new(),
+            })
+        };
         let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let running = waits.find(&key, |wait| wait.upgrade());
         match running.filter(|wait| !wait.next.initialized()) {
@@ -111,7 +117,13 @@ mod tests {
             };
             let body = Body::Entries(Vec::from_iter((self.content > 0).then(|| Arc::new(row))));
             let (index, at) = (Index(self.index), LogIndex(self.index));
-            let answer = Answer { index, index_without_wait: index, at, body, is_filtered: false };
+            let answer = Answer {
+                index,
+                index_without_wait: index,
+                at,
+                body,
+                is_filtered: false,
+            };
             Arc::new(SharedAnswer::of_server(answer, Contact::default()))
         }
 
@@ -125,7 +137,10 @@ mod tests {
     }
 
     fn which() -> EntryQuery {
-        EntryQuery::Related { chains: Vec::new(), destinations: vec!["web".into()] }
+        EntryQuery::Related {
+            chains: Vec::new(),
+            destinations: vec!["web".into()],
+        }
     }
 
     fn rows(answer: Arc<SharedAnswer>) -> EntryRows {
@@ -153,16 +168,21 @@ mod tests {
             let at_once = (locked.index > known.answer().index.0).then(|| locked.answer());
             let (server, number) = (self.server.clone(), locked.answers.len());
             locked.answers.push(at_once);
-            boxed(poll_fn(move |_| match server.lock().unwrap().answers[number].clone() {
-                None => Poll::Pending,
-                answer => Poll::Ready(answer),
+            boxed(poll_fn(move |_| {
+                match server.lock().unwrap().answers[number].clone() {
+                    None => Poll::Pending,
+                    answer => Poll::Ready(answer),
+                }
             }))
         }
 
         fn subscribe(&self, caller: Caller, known: EntryRows) -> Proxy {
             let (world, shared) = (self.clone(), known.share());
             let next = boxed(async move {
-                world.waits.next((caller, which()), shared, |known| world.ask(known)).await
+                world
+                    .waits
+                    .next((caller, which()), shared, |known| world.ask(known))
+                    .await
             });
             Proxy { known, next }
         }
@@ -170,9 +190,14 @@ mod tests {
         /// Lets a proxy take its next rows. False if it still waits.
         fn run(&self, proxy: &mut Proxy) -> bool {
             let context = &mut Context::from_waker(Waker::noop());
-            let Poll::Ready(next) = proxy.next.as_mut().poll(context) else { return false };
+            let Poll::Ready(next) = proxy.next.as_mut().poll(context) else {
+                return false;
+            };
             let new = next.map_or_else(|| self.current(), rows);
-            assert!(index(&new) >= index(&proxy.known), "a proxy went back in time");
+            assert!(
+                index(&new) >= index(&proxy.known),
+                "a proxy went back in time"
+            );
             *proxy = self.subscribe(Caller::Anonymous, new);
             true
         }
@@ -185,9 +210,11 @@ mod tests {
     #[test]
     fn proxies_with_the_same_rows_and_token_share_one_request_and_its_answer() {
         let (world, mut proxies) = (World::default(), Vec::new());
-        for (caller, requests) in
-            [(Caller::Anonymous, 1), (Caller::Anonymous, 1), (Caller::Server, 2)]
-        {
+        for (caller, requests) in [
+            (Caller::Anonymous, 1),
+            (Caller::Anonymous, 1),
+            (Caller::Server, 2),
+        ] {
             world.server.lock().unwrap().index += 1;
             let mut proxy = world.subscribe(caller, world.current());
             assert!(!world.run(&mut proxy));
@@ -195,14 +222,27 @@ mod tests {
             proxies.push(proxy);
         }
         world.server.lock().unwrap().write(1);
-        assert!(proxies.iter_mut().all(|proxy| world.run(proxy) && proxy.known.len() == 1));
-        assert!(Arc::ptr_eq(proxies[0].known.shared(), proxies[1].known.shared()));
+        assert!(
+            proxies
+                .iter_mut()
+                .all(|proxy| world.run(proxy) && proxy.known.len() == 1)
+        );
+        assert!(Arc::ptr_eq(
+            proxies[0].known.shared(),
+            proxies[1].known.shared()
+        ));
     }
 
     #[test]
     fn a_proxy_does_not_join_a_wait_for_an_index_that_the_servers_have_not_reached() {
         let world = World::default();
-        let ahead = rows(Server { index: 9, ..Server::default() }.answer());
+        let ahead = rows(
+            Server {
+                index: 9,
+                ..Server::default()
+            }
+            .answer(),
+        );
         let mut proxies =
             [ahead, world.current()].map(|known| world.subscribe(Caller::Anonymous, known));
         assert!(proxies.iter_mut().all(|proxy| !world.run(proxy)));

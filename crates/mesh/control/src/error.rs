@@ -56,6 +56,9 @@ impl From<Refusal> for ControlError {
 
 impl From<ControlError> for ReadError {
     fn from(error: ControlError) -> ReadError {
-        ReadError { is_denial: error.is_denial(), text: error.to_string() }
+        ReadError {
+            is_denial: error.is_denial(),
+            text: error.to_string(),
+        }
     }
 }

@@ -52,7 +52,9 @@ impl Updates {
     }
 
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Update>> {
-        self.receiver.poll_recv(context).map(|update| update.map(|update| *update))
+        self.receiver
+            .poll_recv(context)
+            .map(|update| update.map(|update| *update))
     }
 
     /// Why the feed has ended, if it has lacked memory.
@@ -90,15 +92,23 @@ pub fn of_registered(
 ) -> Task<Result<Updates, ControlError>> {
     boxed(async move {
         control.require_enabled()?;
-        let local = control.local.clone().filter(|_| !id.starts_with(DESCRIBED_ID_START));
+        let local = control
+            .local
+            .clone()
+            .filter(|_| !id.starts_with(DESCRIBED_ID_START));
         let local = local.ok_or_else(|| ControlError::UnknownProxy(id.clone()))?;
         let known = match registration(&local, &id).await.transpose() {
             Ok(registration) => registration,
             Err(not_a_proxy) => {
                 // Only a token that may see the service learns of its kind.
-                let name =
-                    local.service(&id).map(|row| row.service.to_string()).unwrap_or_default();
-                control.rights(&request.caller).await?.require(Resource::Service.write(&name))?;
+                let name = local
+                    .service(&id)
+                    .map(|row| row.service.to_string())
+                    .unwrap_or_default();
+                control
+                    .rights(&request.caller)
+                    .await?
+                    .require(Resource::Service.write(&name))?;
                 return Err(not_a_proxy.into());
             }
         };
@@ -133,8 +143,11 @@ pub async fn of_described(
     };
     let (mut driver, updates) = admit(control, id, Some(brief.clone()), request).await?;
     let status = driver.feed.status().clone();
-    driver.feed =
-        Feed::new(Subject::Proxy(proxy.into()), driver.control.settings.facts.clone(), status);
+    driver.feed = Feed::new(
+        Subject::Proxy(proxy.into()),
+        driver.control.settings.facts.clone(),
+        status,
+    );
     driver.described = Some(brief);
     driver.spawn();
     Ok(updates)
@@ -144,7 +157,12 @@ async fn admit(
     control: MeshControl,
     id: String,
     registration: Option<Registration>,
-    ProxyRequest { caller, next_caller, is_running, confirms_plans }: ProxyRequest,
+    ProxyRequest {
+        caller,
+        next_caller,
+        is_running,
+        confirms_plans,
+    }: ProxyRequest,
 ) -> Result<(Driver, Updates), ControlError> {
     let may_run = |rights: &Rights| {
         let service = registration.as_ref().map(|proxy| proxy.service.as_str());
@@ -156,11 +174,26 @@ async fn admit(
         Err(error) => return Err(error.into()),
     };
     let token = caller.digest();
-    let applicant = Applicant { id, registration, rights, token, is_running, confirms_plans };
+    let applicant = Applicant {
+        id,
+        registration,
+        rights,
+        token,
+        is_running,
+        confirms_plans,
+    };
     let (admission, attendance) = Attendance::begin(&control, applicant).await?;
     let subject = Subject::Proxy(admission.registration.into());
     let (driver, updates) = Driver::new(control, caller, subject, admission.status)?;
-    Ok((Driver { attendance: Some(attendance), next_caller, is_running, ..driver }, updates))
+    Ok((
+        Driver {
+            attendance: Some(attendance),
+            next_caller,
+            is_running,
+            ..driver
+        },
+        updates,
+    ))
 }
 
 /// The updates of one service, for a client without a sidecar. They end with its token or the
@@ -173,8 +206,12 @@ pub fn of_service(
     caller: Caller,
     name: String,
 ) -> Result<Updates, OverBudget> {
-    let (driver, updates) =
-        Driver::new(control, caller, Subject::Direct(name), FeedStatus::default())?;
+    let (driver, updates) = Driver::new(
+        control,
+        caller,
+        Subject::Direct(name),
+        FeedStatus::default(),
+    )?;
     driver.spawn();
     Ok(updates)
 }
@@ -182,11 +219,17 @@ pub fn of_service(
 /// None if the agent has no service with this id.
 async fn registration(local: &Local, id: &str) -> Option<Result<Registration, NotAProxy>> {
     let mut registration = Registration::try_from(NodeService::from(&*local.service(id)?));
-    if let Ok(Registration { proxy, exposed_checks, .. }) = &mut registration
+    if let Ok(Registration {
+        proxy,
+        exposed_checks,
+        ..
+    }) = &mut registration
         && proxy.expose.checks
     {
-        *exposed_checks =
-            local.exposed_paths(&proxy.destination_service_id).await.unwrap_or_default();
+        *exposed_checks = local
+            .exposed_paths(&proxy.destination_service_id)
+            .await
+            .unwrap_or_default();
     }
     Some(registration)
 }
@@ -209,9 +252,13 @@ async fn follow_registration(
         if new != known {
             known.clone_from(&new);
             // Without a feed, this task is about to be dropped.
-            let _ = inputs.send(Input::Registration(new.map(Box::new)).into()).await;
+            let _ = inputs
+                .send(Input::Registration(new.map(Box::new)).into())
+                .await;
         }
-        let exposes_checks = known.as_ref().is_some_and(|known| known.proxy.expose.checks);
+        let exposes_checks = known
+            .as_ref()
+            .is_some_and(|known| known.proxy.expose.checks);
         if let Some(row) = row.filter(|_| !exposes_checks) {
             local.outdated(&row).await;
         } else if changes.changed().await.is_err() {
@@ -252,7 +299,10 @@ impl Driver {
             Subject::Direct(_) => Holder::Client,
         };
         let reservation = memory::reserve(holder, FEED_BYTES_MIN)?.into();
-        let memory = Arc::new(FeedMemory { reservation, refusal: OnceLock::new() });
+        let memory = Arc::new(FeedMemory {
+            reservation,
+            refusal: OnceLock::new(),
+        });
         let (updates, receiver) = mpsc::channel(UPDATES_MAX);
         let (input_sender, inputs) = mpsc::channel(1);
         let feed = Feed::new(subject, control.settings.facts.clone(), status);
@@ -329,7 +379,10 @@ impl Driver {
                 Err(why) => {
                     self.memory.refusal.get_or_init(|| why);
                     // It must not wait for a slow client with more than it has reserved.
-                    return drop(self.updates.try_send(Update::Problem(why.to_string()).into()));
+                    return drop(
+                        self.updates
+                            .try_send(Update::Problem(why.to_string()).into()),
+                    );
                 }
             };
             for effect in effects {
@@ -378,13 +431,25 @@ impl Driver {
             effects = self.feed.step(Input::TokenWithdrawn(true), now_s());
         }
         effects.append(&mut self.feed.step(input, now_s()));
-        let mut memory = self.memory.reservation.lock().unwrap_or_else(PoisonError::into_inner);
-        self.feed.fit(&mut effects, &mut memory, self.is_running, now_s())?;
-        self.is_running |=
-            effects.iter().any(|effect| matches!(effect, Effect::Send(Update::Plan(_))));
-        let Some(proxy) = self.feed.registration() else { return Ok(effects) };
+        let mut memory = self
+            .memory
+            .reservation
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.feed
+            .fit(&mut effects, &mut memory, self.is_running, now_s())?;
+        self.is_running |= effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Send(Update::Plan(_))));
+        let Some(proxy) = self.feed.registration() else {
+            return Ok(effects);
+        };
         if self.feed.status().is_revoked && !was_revoked {
-            tracing::warn!(proxy = proxy.id, why = REVOKED_WARNING, "a proxy needs a new token");
+            tracing::warn!(
+                proxy = proxy.id,
+                why = REVOKED_WARNING,
+                "a proxy needs a new token"
+            );
         }
         if let Some(attendance) = &self.attendance {
             attendance.update(self.described.as_ref().unwrap_or(proxy), self.feed.status());

@@ -68,14 +68,29 @@ pub(crate) async fn read(
         SourceKind::PreparedQuery => origin.execute(source, control, caller).await?,
         _ => origin.list(source, earlier_nodes).await?,
     };
-    let Found { service, endpoints, behind_proxies, is_hidden, left, change } = found;
+    let Found {
+        service,
+        endpoints,
+        behind_proxies,
+        is_hidden,
+        left,
+        change,
+    } = found;
     let began = Instant::now();
     let Endpoints { rows, rank } = Endpoints::new(&endpoints, behind_proxies, source.only_passing);
     let rows = shared::health_rows_to_json(&rows).map_err(ControlError::failed)?;
     let pause = (began.elapsed() * PAUSE_FACTOR).min(Duration::from_secs(1));
-    *earlier_nodes =
-        endpoints.iter().take(LOOKUPS_MAX).map(|instance| instance.node.node.clone()).collect();
-    let instances = Instances { source: source.clone(), service, rows, left };
+    *earlier_nodes = endpoints
+        .iter()
+        .take(LOOKUPS_MAX)
+        .map(|instance| instance.node.node.clone())
+        .collect();
+    let instances = Instances {
+        source: source.clone(),
+        service,
+        rows,
+        left,
+    };
     let has_leader = origin.has_leader();
     let change = boxed(async move {
         sleep(pause).await;
@@ -86,7 +101,15 @@ pub(crate) async fn read(
             () = sleep(REFUSAL_PAUSE), if is_hidden => {}
         }
     });
-    Ok(Watched::new(Reading::Instances { instances, is_hidden, rank, has_leader }, change))
+    Ok(Watched::new(
+        Reading::Instances {
+            instances,
+            is_hidden,
+            rank,
+            has_leader,
+        },
+        change,
+    ))
 }
 
 impl Origin {
@@ -104,20 +127,32 @@ impl Origin {
                 is_remote: false,
             });
         }
-        let federation = control.federation.as_ref().ok_or(ClusterError::NoPathToDatacenter)?;
+        let federation = control
+            .federation
+            .as_ref()
+            .ok_or(ClusterError::NoPathToDatacenter)?;
         let cluster = match federation.cluster(datacenter).await {
             Ok(cluster) => cluster,
             Err(error) => {
                 let conflicts = federation.name_conflicts().await;
-                let conflict = conflicts.iter().find(|conflict| conflict.is_about(datacenter));
+                let conflict = conflicts
+                    .iter()
+                    .find(|conflict| conflict.is_about(datacenter));
                 return Err(conflict.map_or(error.into(), ControlError::failed));
             }
         };
-        let remote = &MeshControl { cluster, ..control.clone() };
+        let remote = &MeshControl {
+            cluster,
+            ..control.clone()
+        };
         // A local token means nothing there.
         let if_known = |caller: Caller| async move { remote.rights(&caller).await.map(|_| caller) };
         let caller = or_anonymous(caller, if_known).await?;
-        Ok(Origin { control: remote.clone(), caller, is_remote: true })
+        Ok(Origin {
+            control: remote.clone(),
+            caller,
+            is_remote: true,
+        })
     }
 
     fn has_leader(&self) -> bool {
@@ -146,7 +181,9 @@ impl Origin {
             passing: source.only_passing,
             connect: is_mesh,
         };
-        let filter = source.catalog_filter().map(|text| Filter::new(&text, &INSTANCE));
+        let filter = source
+            .catalog_filter()
+            .map(|text| Filter::new(&text, &INSTANCE));
         let filter = filter.transpose().map_err(ControlError::failed)?;
         let Listing { rows, mut change } = self.ask_catalog(wanted, filter.clone()).await?;
         let is_hidden = rows.is_empty() && rows.shared().answer().is_filtered;
@@ -172,7 +209,10 @@ impl Origin {
     }
 
     async fn ask_for_service(&self, name: &str) -> Result<Listing, ControlError> {
-        let wanted = ServiceRead { service: name.into(), ..ServiceRead::default() };
+        let wanted = ServiceRead {
+            service: name.into(),
+            ..ServiceRead::default()
+        };
         self.ask_catalog(wanted, None).await
     }
 
@@ -181,10 +221,20 @@ impl Origin {
         wanted: ServiceRead,
         filter: Option<Filter>,
     ) -> Result<Listing, ControlError> {
-        let Origin { control, caller, is_remote } = self;
+        let Origin {
+            control,
+            caller,
+            is_remote,
+        } = self;
         let typed = query::instances(wanted);
-        let query = Query::Catalog(CatalogQuery { filter, ..typed.query.into() });
-        let mut answer = control.cluster.ask(query.clone(), Read::stale(caller)).await?;
+        let query = Query::Catalog(CatalogQuery {
+            filter,
+            ..typed.query.into()
+        });
+        let mut answer = control
+            .cluster
+            .ask(query.clone(), Read::stale(caller))
+            .await?;
         if matches!(answer.answer().body, Body::Catalog(CatalogBody::TooCostly)) {
             return Err(ControlError::failed(FilterError::TooCostly));
         }
@@ -200,7 +250,10 @@ impl Origin {
     async fn missing_nodes(&self, nodes: &[NodeName]) -> Vec<String> {
         let mut missing = Vec::new();
         for node in nodes {
-            let row = self.control.read(&self.caller, query::node(node.clone())).await;
+            let row = self
+                .control
+                .read(&self.caller, query::node(node.clone()))
+                .await;
             if row.is_ok_and(|row| row.is_none()) {
                 missing.push(node.to_string());
             }

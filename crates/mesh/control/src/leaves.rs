@@ -80,7 +80,11 @@ pub fn current<'a>(
         let rights = control.rights_renewed_unless(caller, may_act).await?;
         rights.require(Resource::Service.write(service))?;
         let token = (rights == Rights::All).then(|| caller.digest());
-        let key = LeafKey { service: service.to_owned(), host_names: host_names.to_vec(), token };
+        let key = LeafKey {
+            service: service.to_owned(),
+            host_names: host_names.to_vec(),
+            token,
+        };
         let slot = control.memory.leaves.slot(&key);
         let roots = control.read(&Caller::Anonymous, query::trust()).await?;
         let mut renewal = slot.renewal.lock().await;
@@ -112,14 +116,22 @@ pub fn current<'a>(
                 Ok(()) = renewed_by_others.changed() => {}
             }
         });
-        Ok(CurrentLeaf { trust: leaf.newest_trust(&roots), leaf, is_new, change })
+        Ok(CurrentLeaf {
+            trust: leaf.newest_trust(&roots),
+            leaf,
+            is_new,
+            change,
+        })
     })
 }
 
 /// A certificate whose root is gone is renewed at once.
 async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, trust: &Trust) {
     if !renewal.knows_root(active_id(trust)) {
-        let is_trusted = trust.roots.iter().any(|root| root.id == active_id(&leaf.signed_under));
+        let is_trusted = trust
+            .roots
+            .iter()
+            .any(|root| root.id == active_id(&leaf.signed_under));
         let status = control.server_status().await.ok().filter(|_| is_trusted);
         let spread_ms = status.map_or(0, |status| whole_ms(status.rotation_spread));
         renewal.follow_root(active_id(trust), spread_ms, wall_ms(), random_u64());
@@ -142,10 +154,16 @@ fn keep(
     old: Option<Arc<Leaf>>,
     error: ControlError,
 ) -> Result<Arc<Leaf>, ControlError> {
-    let Some(old) = old.filter(|_| !error.is_denial()) else { return Err(error) };
+    let Some(old) = old.filter(|_| !error.is_denial()) else {
+        return Err(error);
+    };
     if renewal.postpone(wall_ms(), random_u64()) {
         let why = error.to_string();
-        tracing::warn!(service, why, "cannot renew a service's certificate: the agent will retry");
+        tracing::warn!(
+            service,
+            why,
+            "cannot renew a service's certificate: the agent will retry"
+        );
     }
     Ok(old)
 }
@@ -153,12 +171,19 @@ fn keep(
 async fn sign(
     control: &MeshControl,
     caller: &Caller,
-    LeafKey { service, host_names, .. }: &LeafKey,
+    LeafKey {
+        service,
+        host_names,
+        ..
+    }: &LeafKey,
     slot: &Slot,
 ) -> Result<Arc<Leaf>, ControlError> {
     let (key, signing_request) = built_in::new_key().map_err(ControlError::failed)?;
-    let request =
-        LeafRequest { service: service.clone(), host_names: host_names.clone(), signing_request };
+    let request = LeafRequest {
+        service: service.clone(),
+        host_names: host_names.clone(),
+        signing_request,
+    };
     let Signature { pem, trust, index } = sign_request(control, caller, &request).await?;
     let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
     let info = info.ok_or(ClusterError::UnknownRequest)?;
@@ -168,19 +193,27 @@ async fn sign(
         chain: pem + &trust.chain.concat(),
         key: Secret::new(keys::sec1(&key).unwrap_or(key)),
         // A signature is not a write, but a client that waits needs a higher index.
-        index: 1 + slot.leaf.borrow().as_ref().map_or(0, |old| old.index).max(index.0),
+        index: 1 + slot
+            .leaf
+            .borrow()
+            .as_ref()
+            .map_or(0, |old| old.index)
+            .max(index.0),
         signed_under: trust,
         signed_at: index,
     });
-    slot.adopt(leaf).map_err(|why| match control.cluster.current_server() {
-        Some(server) => ControlError::failed(format!("cannot use the server {server}: {why}")),
-        None => ControlError::failed(why),
-    })
+    slot.adopt(leaf)
+        .map_err(|why| match control.cluster.current_server() {
+            Some(server) => ControlError::failed(format!("cannot use the server {server}: {why}")),
+            None => ControlError::failed(why),
+        })
 }
 
 fn validity_of(leaf: &CertificateInfo, trust: &Trust) -> Validity {
-    let signer =
-        trust.chain.first().and_then(|pem| CertificateInfo::parse_pem(pem.as_bytes()).pop());
+    let signer = trust
+        .chain
+        .first()
+        .and_then(|pem| CertificateInfo::parse_pem(pem.as_bytes()).pop());
     match signer {
         Some(signer) => Validity::of(leaf).below(&signer),
         None => Validity::of(leaf),
@@ -240,7 +273,11 @@ impl Leaf {
     /// A stale read may be older than the signature.
     fn newest_trust(&self, read: &Rows<Trust>) -> Trust {
         let is_newer = read.shared().answer().index > self.signed_at;
-        if is_newer { Trust::clone(read) } else { self.signed_under.clone() }
+        if is_newer {
+            Trust::clone(read)
+        } else {
+            self.signed_under.clone()
+        }
     }
 }
 
@@ -248,7 +285,11 @@ impl Slot {
     /// Switches to the certificate that [`EarlyCertificate::choose`] picks, unless it has expired:
     /// the agent never hands out an expired one.
     fn adopt(&self, new: Arc<Leaf>) -> Result<Arc<Leaf>, WrongDate> {
-        let has_certificate = self.leaf.borrow().as_ref().is_some_and(|old| !old.has_expired());
+        let has_certificate = self
+            .leaf
+            .borrow()
+            .as_ref()
+            .is_some_and(|old| !old.has_expired());
         let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
         let validity = new.validity.clone();
         let leaf = early.choose(new, validity, now_s(), has_certificate)?;
@@ -299,7 +340,8 @@ mod tests {
             signed_under: Trust::default(),
             signed_at: Index(1),
         });
-        slot.adopt(leaf.clone()).is_ok_and(|adopted| Arc::ptr_eq(&adopted, &leaf))
+        slot.adopt(leaf.clone())
+            .is_ok_and(|adopted| Arc::ptr_eq(&adopted, &leaf))
     }
 
     #[test]

@@ -107,9 +107,14 @@ impl SharedRoster {
     /// Publishes the port of one proxy, ahead of the next pass.
     async fn publish_port(&self, local: &Local, proxy: &str) {
         let mut published = self.published.lock().await;
-        let Some(port) = self.lock().port(proxy) else { return };
+        let Some(port) = self.lock().port(proxy) else {
+            return;
+        };
         if published.ports.get(proxy) != Some(&port)
-            && local.request(Request::ProxyPort(proxy.into(), port)).await.is_ok()
+            && local
+                .request(Request::ProxyPort(proxy.into(), port))
+                .await
+                .is_ok()
         {
             published.ports.insert(proxy.into(), port);
         }
@@ -149,7 +154,9 @@ pub async fn restore(
         let shared = &memory.roster;
         loop {
             let passed_s = now_s();
-            shared.lock().prune(&|id| local.service(id).is_some(), passed_s);
+            shared
+                .lock()
+                .prune(&|id| local.service(id).is_some(), passed_s);
             let is_settled = shared.lock().is_settled(passed_s);
             let mut pause = if is_settled { LONG_PAUSE } else { SHORT_PAUSE };
             if let Some(silence_s) = shared.lock().next_silence_s(passed_s) {
@@ -171,8 +178,11 @@ pub async fn restore(
 }
 
 fn read(path: &Path) -> Vec<ProxyRecord> {
-    let records = private_file::read_up_to(path, FILE_BYTES_MAX)
-        .and_then(|bytes| Ok(bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose()?));
+    let records = private_file::read_up_to(path, FILE_BYTES_MAX).and_then(|bytes| {
+        Ok(bytes
+            .map(|bytes| serde_json::from_slice(&bytes))
+            .transpose()?)
+    });
     records.unwrap_or_else(|error| {
         tracing::warn!(
             path = %path.display(), %error,
@@ -204,16 +214,26 @@ impl Attendance {
         let admission = memory.roster.lock().admit(applicant, now_s(), random_u64());
         memory.roster.changed.notify_one();
         let admission = admission?;
-        let attendance = Attendance { memory, proxy, connection: admission.connection };
+        let attendance = Attendance {
+            memory,
+            proxy,
+            connection: admission.connection,
+        };
         if let Some(local) = &control.local {
-            attendance.memory.roster.publish_port(local, &attendance.proxy).await;
+            attendance
+                .memory
+                .roster
+                .publish_port(local, &attendance.proxy)
+                .await;
         }
         Ok((admission, attendance))
     }
 
     pub fn update(&self, proxy: &Registration, status: &FeedStatus) {
         let shared = &self.memory.roster;
-        let change = shared.lock().update(self.connection, proxy, status, now_s());
+        let change = shared
+            .lock()
+            .update(self.connection, proxy, status, now_s());
         match change {
             RosterChange::Nothing => {}
             RosterChange::Plan => shared.plans_changed.notify_one(),
@@ -224,7 +244,10 @@ impl Attendance {
 
 impl Drop for Attendance {
     fn drop(&mut self) {
-        self.memory.roster.lock().disconnect(&self.proxy, self.connection, now_s());
+        self.memory
+            .roster
+            .lock()
+            .disconnect(&self.proxy, self.connection, now_s());
         self.memory.roster.changed.notify_one();
     }
 }
@@ -243,5 +266,7 @@ fn steady_ms() -> u64 {
 
 fn calendar() -> Calendar {
     let offset_ms = wall_ms().cast_signed() - steady_ms().cast_signed();
-    Calendar { offset_s: offset_ms / 1000 }
+    Calendar {
+        offset_s: offset_ms / 1000,
+    }
 }

@@ -27,7 +27,10 @@ pub(crate) struct Watched {
 impl Watched {
     /// For a change that brings no answer.
     pub fn new(reading: Reading, change: Task) -> Watched {
-        Watched { reading, change: without_answer(change) }
+        Watched {
+            reading,
+            change: without_answer(change),
+        }
     }
 }
 
@@ -85,17 +88,23 @@ fn read<'a>(
             Topic::Entries(which) => entries(control, caller, which, brought).await,
             Topic::Wildcard(gateway) => wildcard(control, caller, *gateway).await,
             Topic::DefaultPolicy => {
-                let reading = Reading::DefaultPolicy { allows: control.allows_by_default().await? };
+                let reading = Reading::DefaultPolicy {
+                    allows: control.allows_by_default().await?,
+                };
                 Ok(Watched::new(reading, boxed(sleep(QUIET_TIME_MAX))))
             }
             Topic::TrustDomain => {
                 let trust = control.read(&Caller::Anonymous, query::trust()).await?;
                 let change = control.change(&Caller::Anonymous, Query::Trust, trust.shared());
-                Ok(Watched::new(Reading::TrustDomain(domain_of(&trust)), change))
+                Ok(Watched::new(
+                    Reading::TrustDomain(domain_of(&trust)),
+                    change,
+                ))
             }
-            Topic::Certificate { service, host_names } => {
-                certificate(control, caller, service, host_names).await
-            }
+            Topic::Certificate {
+                service,
+                host_names,
+            } => certificate(control, caller, service, host_names).await,
             Topic::Instances(source) => {
                 instances::read(control, caller, source, earlier_nodes).await
             }
@@ -130,7 +139,11 @@ async fn entries(
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);
-        waits.next(key, rows, |known| control.next_answer(&caller, typed.query, known)).await
+        waits
+            .next(key, rows, |known| {
+                control.next_answer(&caller, typed.query, known)
+            })
+            .await
     });
     Ok(Watched { reading, change })
 }
@@ -146,7 +159,10 @@ async fn wildcard(
         control.read(caller, query::services()).await?.shared(),
     );
     let catalog = control.read(caller, query::all_instances()).await?;
-    Ok(Watched::new(Reading::Wildcard(wildcard_services(gateway, &catalog)), change))
+    Ok(Watched::new(
+        Reading::Wildcard(wildcard_services(gateway, &catalog)),
+        change,
+    ))
 }
 
 /// Ends after a pause at the earliest, since a busy catalog changes all the time.
@@ -165,8 +181,12 @@ async fn certificate(
     service: &str,
     host_names: &[String],
 ) -> Result<Watched, ControlError> {
-    let leaves::CurrentLeaf { leaf, trust, change, .. } =
-        leaves::current(control, caller, service, host_names).await?;
+    let leaves::CurrentLeaf {
+        leaf,
+        trust,
+        change,
+        ..
+    } = leaves::current(control, caller, service, host_names).await?;
     let certificate = Certificate {
         service: service.to_owned(),
         chain: leaf.chain.clone(),
@@ -174,9 +194,18 @@ async fn certificate(
         trust_domain: domain_of(&trust),
         roots: trust.roots.iter().map(|root| &*root.root_cert).collect(),
     };
-    Ok(Watched::new(Reading::Certificate { certificate, end_s: leaf.end_s() }, change))
+    Ok(Watched::new(
+        Reading::Certificate {
+            certificate,
+            end_s: leaf.end_s(),
+        },
+        change,
+    ))
 }
 
 fn domain_of(trust: &Trust) -> String {
-    trust.active().map(|root| trust_domain(&root.root_cert)).unwrap_or_default()
+    trust
+        .active()
+        .map(|root| trust_domain(&root.root_cert))
+        .unwrap_or_default()
 }

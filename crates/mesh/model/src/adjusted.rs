@@ -9,9 +9,14 @@ pub(crate) fn find(root: &dyn Field, path: &str) -> Vec<String> {
     root.visit_fields(path, &mut |path, key, field| {
         let given = || field.encode(DurationForm::Nanos);
         if let Some((least, most)) = bounds(key.name) {
-            let number = given().as_u64().filter(|number| !(least..=most).contains(number));
+            let number = given()
+                .as_u64()
+                .filter(|number| !(least..=most).contains(number));
             found.extend(number.map(|number| {
-                format!("{path} is {number}, but proxies use {}", number.clamp(least, most))
+                format!(
+                    "{path} is {number}, but proxies use {}",
+                    number.clamp(least, most)
+                )
             }));
         } else if key.name == "RingHashConfig" {
             let sizes = given();
@@ -19,16 +24,22 @@ pub(crate) fn find(root: &dyn Field, path: &str) -> Vec<String> {
             if let (Some(least), Some(most)) = (size("MinimumRingSize"), size("MaximumRingSize"))
                 && least > most
             {
-                found.push(format!("{path}.MinimumRingSize is {least}, but proxies use {most}"));
+                found.push(format!(
+                    "{path}.MinimumRingSize is {least}, but proxies use {most}"
+                ));
             }
         } else if key.name == "TLSMinVersion" {
             if let Some(version @ ("TLSv1_0" | "TLSv1_1")) = given().as_str() {
                 found.push(format!("{path} is {version}, but proxies use TLSv1_2"));
             }
         } else if key.name == "CipherSuites" && field.is_set() {
-            found.push(format!("{path} is set: the list is ignored, and proxies require TLS 1.3"));
+            found.push(format!(
+                "{path} is set: the list is ignored, and proxies require TLS 1.3"
+            ));
         } else if matches!(field.shape(), Shape::Duration)
-            && given().as_i64().is_some_and(|nanos| nanos / 1_000_000_000 > DURATION_S_MAX)
+            && given()
+                .as_i64()
+                .is_some_and(|nanos| nanos / 1_000_000_000 > DURATION_S_MAX)
         {
             found.push(format!("{path} is too long, so Envoy uses ten years"));
         }

@@ -57,7 +57,10 @@ impl From<Tests<'_>> for TextCondition {
             .or(given(tests.prefix).map(TextTest::Prefix))
             .or(given(tests.suffix).map(TextTest::Suffix))
             .or(given(tests.contains).map(TextTest::Contains));
-        TextCondition { test: test.unwrap_or_default(), ..TextCondition::default() }
+        TextCondition {
+            test: test.unwrap_or_default(),
+            ..TextCondition::default()
+        }
     }
 }
 
@@ -77,16 +80,31 @@ impl HttpMatch {
                 suffix: &header.suffix,
                 ..Tests::default()
             };
-            let value = TextCondition { is_inverted: header.invert, ..tests.into() };
-            NamedCondition { name: header.name.to_lowercase(), value }
+            let value = TextCondition {
+                is_inverted: header.invert,
+                ..tests.into()
+            };
+            NamedCondition {
+                name: header.name.to_lowercase(),
+                value,
+            }
         });
         let parameters = self.parameters.iter().map(|parameter| {
-            let tests =
-                Tests { regex: &parameter.regex, exact: &parameter.exact, ..Tests::default() };
-            NamedCondition { name: parameter.name.clone(), value: tests.into() }
+            let tests = Tests {
+                regex: &parameter.regex,
+                exact: &parameter.exact,
+                ..Tests::default()
+            };
+            NamedCondition {
+                name: parameter.name.clone(),
+                value: tests.into(),
+            }
         });
         RequestCondition {
-            path: TextCondition { ignores_case: self.case_insensitive, ..path.into() },
+            path: TextCondition {
+                ignores_case: self.case_insensitive,
+                ..path.into()
+            },
             methods: self.methods.clone(),
             headers: headers.collect(),
             parameters: parameters.collect(),
@@ -115,7 +133,10 @@ impl HttpPermission {
                 is_inverted: header.invert,
                 ..tests.into()
             };
-            NamedCondition { name: header.name.to_lowercase(), value }
+            NamedCondition {
+                name: header.name.to_lowercase(),
+                value,
+            }
         });
         RequestCondition {
             path: path.into(),
@@ -128,7 +149,10 @@ impl HttpPermission {
 
 impl Permission {
     pub fn condition(&self) -> RequestCondition {
-        self.http.as_ref().map(HttpPermission::condition).unwrap_or_default()
+        self.http
+            .as_ref()
+            .map(HttpPermission::condition)
+            .unwrap_or_default()
     }
 
     /// An action that this version does not know denies.
@@ -139,7 +163,13 @@ impl Permission {
 
 impl RequestCondition {
     pub fn has_regex(&self) -> bool {
-        let named = self.headers.iter().chain(&self.parameters).map(|named| &named.value);
-        named.chain([&self.path]).any(|value| matches!(value.test, TextTest::Regex(_)))
+        let named = self
+            .headers
+            .iter()
+            .chain(&self.parameters)
+            .map(|named| &named.value);
+        named
+            .chain([&self.path])
+            .any(|value| matches!(value.test, TextTest::Regex(_)))
     }
 }

@@ -4,7 +4,11 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceIdentity {
@@ -20,8 +24,10 @@ impl ServiceIdentity {
         let [domain, "ns", _, "dc", datacenter, "svc", service] = *parts.as_slice() else {
             return None;
         };
-        let service =
-            percent_decode_str(service).decode_utf8().ok().filter(|name| !name.is_empty())?;
+        let service = percent_decode_str(service)
+            .decode_utf8()
+            .ok()
+            .filter(|name| !name.is_empty())?;
         Some(ServiceIdentity {
             trust_domain: domain.to_lowercase(),
             datacenter: datacenter.to_owned(),
@@ -32,9 +38,16 @@ impl ServiceIdentity {
 
 impl fmt::Display for ServiceIdentity {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ServiceIdentity { trust_domain, datacenter, service } = self;
+        let ServiceIdentity {
+            trust_domain,
+            datacenter,
+            service,
+        } = self;
         let service = escaped_service(service);
-        write!(out, "spiffe://{trust_domain}/ns/default/dc/{datacenter}/svc/{service}")
+        write!(
+            out,
+            "spiffe://{trust_domain}/ns/default/dc/{datacenter}/svc/{service}"
+        )
     }
 }
 

@@ -46,7 +46,9 @@ impl ApiIntention {
     pub fn decode(json: &Value) -> Result<ApiIntention, DecodeError> {
         let mut decoder = Decoder::for_entry();
         let intention = codec::decode(json, &mut decoder);
-        decoder.unknown_keys.retain(|key| key.path.starts_with("Permissions"));
+        decoder
+            .unknown_keys
+            .retain(|key| key.path.starts_with("Permissions"));
         DecodeError::check(decoder).map(|()| intention)
     }
 
@@ -83,7 +85,10 @@ impl ApiIntention {
             1 => "1 permission".to_owned(),
             count => format!("{count} permissions"),
         };
-        format!("{} => {} ({action})", self.source_name, self.destination_name)
+        format!(
+            "{} => {} ({action})",
+            self.source_name, self.destination_name
+        )
     }
 }
 
@@ -99,6 +104,10 @@ pub enum Verdict {
 
 impl Verdict {
     pub fn of(allows: bool) -> Verdict {
-        if allows { Verdict::Allow } else { Verdict::Deny }
+        if allows {
+            Verdict::Allow
+        } else {
+            Verdict::Deny
+        }
     }
 }

@@ -262,7 +262,11 @@ impl Plan {
             self.version = 0;
             // Its ports stay open: the connections of a closed one would get no new intentions.
             self.set_draining(false);
-            for site in self.listeners.iter_mut().flat_map(|listener| &mut listener.sites) {
+            for site in self
+                .listeners
+                .iter_mut()
+                .flat_map(|listener| &mut listener.sites)
+            {
                 site.routes.retain(|route| !route.is_probe);
             }
         }
@@ -287,9 +291,15 @@ impl Plan {
     /// Takes the intentions of a new plan, with the protocols that they need. A service that the
     /// new one lacks denies all callers, unless its intentions are `unknown`.
     pub fn take_intentions(&mut self, new: &Plan, unknown: &[String]) {
-        let inbound = self.listeners.iter_mut().filter(|listener| listener.role == Role::Inbound);
+        let inbound = self
+            .listeners
+            .iter_mut()
+            .filter(|listener| listener.role == Role::Inbound);
         for site in inbound.flat_map(|listener| &mut listener.sites) {
-            let listeners = new.listeners.iter().filter(|listener| listener.role == Role::Inbound);
+            let listeners = new
+                .listeners
+                .iter()
+                .filter(|listener| listener.role == Role::Inbound);
             let mut sites = listeners.flat_map(|listener| &listener.sites);
             match sites.find(|current| current.service == site.service) {
                 Some(current) => {
@@ -312,20 +322,29 @@ impl Plan {
 
     /// True if it has a listener that obeys intentions.
     pub fn has_callers(&self) -> bool {
-        self.listeners.iter().any(|listener| listener.role == Role::Inbound)
+        self.listeners
+            .iter()
+            .any(|listener| listener.role == Role::Inbound)
     }
 
     pub fn make_partial(&mut self) {
         self.is_partial = true;
-        self.listeners.retain(|listener| listener.role == Role::Inbound);
+        self.listeners
+            .retain(|listener| listener.role == Role::Inbound);
         self.warnings.clear();
     }
 
     /// Replaces intentions for which the agent has no memory. Any of them may be a new deny.
     pub fn deny_for_lack_of_memory(&mut self) {
-        let inbound = self.listeners.iter_mut().filter(|listener| listener.role == Role::Inbound);
+        let inbound = self
+            .listeners
+            .iter_mut()
+            .filter(|listener| listener.role == Role::Inbound);
         for site in inbound.flat_map(|listener| &mut listener.sites) {
-            site.intentions = vec![Rule::for_all("the agent has no memory for intentions", false)];
+            site.intentions = vec![Rule::for_all(
+                "the agent has no memory for intentions",
+                false,
+            )];
         }
     }
 
@@ -334,7 +353,10 @@ impl Plan {
         if !new.is_partial {
             return new;
         }
-        let mut merged = Plan { version: new.version, ..self.clone() };
+        let mut merged = Plan {
+            version: new.version,
+            ..self.clone()
+        };
         merged.take_intentions(&new, &[]);
         merged.set_draining(new.is_draining);
         merged
@@ -344,25 +366,32 @@ impl Plan {
     pub fn close_routes_to(&mut self, ports: &[u16]) {
         let is_agent = |source: &Source| {
             source.kind == SourceKind::Address
-                && ports.iter().any(|port| source.name.ends_with(&format!(":{port}")))
+                && ports
+                    .iter()
+                    .any(|port| source.name.ends_with(&format!(":{port}")))
         };
         let leads_to_agent = |listener: &Listener| {
             let routes = listener.sites.iter().flat_map(|site| &site.routes);
-            let mut targets =
-                routes.flat_map(|route| &route.splits).flat_map(|split| self.targets_of(split));
+            let mut targets = routes
+                .flat_map(|route| &route.splits)
+                .flat_map(|split| self.targets_of(split));
             targets.any(|target| is_agent(&target.source))
         };
         let (closed, open): (Vec<_>, _) = self.listeners.iter().cloned().partition(leads_to_agent);
         self.listeners = open;
         for Listener { address, .. } in closed {
-            self.warnings
-                .push(format!("{address} is closed: it would lead to the agent's own API"));
+            self.warnings.push(format!(
+                "{address} is closed: it would lead to the agent's own API"
+            ));
         }
     }
 
     /// In the order of failover.
     pub fn targets_of<'a>(&'a self, split: &'a Split) -> impl Iterator<Item = &'a Target> {
-        split.targets.iter().filter_map(|position| self.targets.get(*position))
+        split
+            .targets
+            .iter()
+            .filter_map(|position| self.targets.get(*position))
     }
 }
 
@@ -386,13 +415,22 @@ impl Site {
     /// True if its listener offers HTTP/2 in the TLS handshake. Consul's own proxy accepts that
     /// offer whatever its application speaks, so a service with HTTP/1.1 makes none in the mesh.
     pub fn offers_http2(&self, role: Role) -> bool {
-        if role == Role::Inbound { self.protocol.is_http2() } else { self.protocol.is_http() }
+        if role == Role::Inbound {
+            self.protocol.is_http2()
+        } else {
+            self.protocol.is_http()
+        }
     }
 }
 
 impl Rule {
     pub fn for_all(name: &str, allows: bool) -> Rule {
-        Rule { source: WILDCARD.to_owned(), name: name.to_owned(), allows, permissions: Vec::new() }
+        Rule {
+            source: WILDCARD.to_owned(),
+            name: name.to_owned(),
+            allows,
+            permissions: Vec::new(),
+        }
     }
 
     pub fn is_for(&self, caller: &str) -> bool {

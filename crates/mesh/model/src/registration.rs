@@ -28,7 +28,9 @@ impl TryFrom<NodeService> for Registration {
     type Error = NotAProxy;
 
     fn try_from(service: NodeService) -> Result<Registration, NotAProxy> {
-        let Some(kind) = ProxyKind::of(&service.kind) else { return Err(NotAProxy(service.id)) };
+        let Some(kind) = ProxyKind::of(&service.kind) else {
+            return Err(NotAProxy(service.id));
+        };
         Ok(Registration {
             id: service.id,
             kind,

@@ -105,7 +105,9 @@ impl ProxySettings {
         config.protocol = findings.protocol(&config.protocol, "Config.protocol");
         // Zero has a meaning here, but counts as unset for the marks.
         if config.local_idle_timeout_ms == Some(0) {
-            findings.only_for_envoy.push("Config.local_idle_timeout_ms".to_owned());
+            findings
+                .only_for_envoy
+                .push("Config.local_idle_timeout_ms".to_owned());
         }
         findings.adjusted.extend(limits.warning());
         let mut trusted_networks = Vec::new();
@@ -115,7 +117,11 @@ impl ProxySettings {
                 Err(why) => findings.invalid.push(format!("trusted_proxies: {why}")),
             }
         }
-        ProxySettings { config, limits, trusted_networks }
+        ProxySettings {
+            config,
+            limits,
+            trusted_networks,
+        }
     }
 }
 
@@ -135,7 +141,10 @@ fn set_limit(limits: &mut Limits, key: &str, value: &Value) -> Result<(), LimitE
         return limits.set_count(name, number());
     }
     let name = Limits::time_names().find(|name| is_same_field(&format!("{name}_ms"), key));
-    limits.set_time(name.ok_or(LimitError::Unknown)?, number().map(Duration::from_millis))
+    limits.set_time(
+        name.ok_or(LimitError::Unknown)?,
+        number().map(Duration::from_millis),
+    )
 }
 
 impl UpstreamConfig {
@@ -161,22 +170,28 @@ impl ProxyDefaults {
 }
 
 pub fn raw_config(map: &OpaqueMap) -> RawConfig {
-    map.iter().map(|(key, Opaque(value))| (key.clone(), value.clone())).collect()
+    map.iter()
+        .map(|(key, Opaque(value))| (key.clone(), value.clone()))
+        .collect()
 }
 
 impl Findings {
     /// Adds the fields that are marked and set, or out of bounds. Their paths begin with `path`.
     pub fn add_marked(&mut self, root: &dyn Field, path: &str) {
-        self.without_effect.append(&mut codec::marked_paths(root, path, Mark::NoEffect));
-        self.only_for_envoy.append(&mut codec::marked_paths(root, path, Mark::OnlyEnvoy));
+        self.without_effect
+            .append(&mut codec::marked_paths(root, path, Mark::NoEffect));
+        self.only_for_envoy
+            .append(&mut codec::marked_paths(root, path, Mark::OnlyEnvoy));
         self.adjusted.append(&mut crate::adjusted::find(root, path));
     }
 
     fn decode<T: Field + Default>(&mut self, raw: RawConfig, path: &str) -> T {
         let mut decoder = Decoder::at(path);
         let decoded = codec::decode(&raw.into(), &mut decoder);
-        self.without_effect.extend(decoder.unknown_keys.into_iter().map(|key| key.path));
-        self.invalid.extend(decoder.mistakes.iter().map(codec::Mistake::explained));
+        self.without_effect
+            .extend(decoder.unknown_keys.into_iter().map(|key| key.path));
+        self.invalid
+            .extend(decoder.mistakes.iter().map(codec::Mistake::explained));
         self.add_marked(&decoded, path);
         decoded
     }
@@ -188,7 +203,10 @@ impl Findings {
             return protocol;
         }
         let choices = Protocol::listed();
-        self.invalid.push(format!("{path} = {:?} must be one of {choices}", given.as_str()));
+        self.invalid.push(format!(
+            "{path} = {:?} must be one of {choices}",
+            given.as_str()
+        ));
         Protocol::Tcp.into()
     }
 }

@@ -33,13 +33,20 @@ pub fn of_registration(registration: &Registration) -> usize {
 }
 
 pub fn of_plan(plan: &Plan) -> usize {
-    let Plan { listeners, targets, envoy, .. } = plan;
+    let Plan {
+        listeners,
+        targets,
+        envoy,
+        ..
+    } = plan;
     let sites: usize = listeners.iter().map(|listener| listener.sites.len()).sum();
     let direct = plan.direct.iter().flat_map(|direct| &direct.routes);
-    let parts = (listeners.iter().map(|listener| of_listener(listener, targets)))
-        .chain(direct.map(|route| of_route(route, targets)))
-        .chain(targets.iter().map(of_target))
-        .chain([&plan.identities, &plan.host_names, &plan.warnings].map(Field::heap_bytes));
+    let parts = (listeners
+        .iter()
+        .map(|listener| of_listener(listener, targets)))
+    .chain(direct.map(|route| of_route(route, targets)))
+    .chain(targets.iter().map(of_target))
+    .chain([&plan.identities, &plan.host_names, &plan.warnings].map(Field::heap_bytes));
     let log_bytes = envoy.log_text_format.len() + envoy.log_json_format.len();
     size_of::<Plan>() + parts.sum::<usize>() + sites * log_bytes
 }
@@ -54,7 +61,12 @@ pub fn of_listener(listener: &Listener, targets: &[Target]) -> usize {
 }
 
 pub fn of_rules(rules: &[Rule]) -> usize {
-    let of_rule = |Rule { source, name, permissions, .. }: &Rule| {
+    let of_rule = |Rule {
+                       source,
+                       name,
+                       permissions,
+                       ..
+                   }: &Rule| {
         let own = source.heap_bytes() + name.heap_bytes() + permissions.heap_bytes();
         size_of::<Rule>() + own + permissions.len() * PERMISSION_BYTES
     };
@@ -71,15 +83,26 @@ pub fn of_route(route: &Route, targets: &[Target]) -> usize {
         &route.destination,
     ];
     let splits = route.splits.iter().map(|split| of_split(split, targets));
-    size_of::<Route>() + fields.map(Field::heap_bytes).into_iter().chain(splits).sum::<usize>()
+    size_of::<Route>()
+        + fields
+            .map(Field::heap_bytes)
+            .into_iter()
+            .chain(splits)
+            .sum::<usize>()
 }
 
 /// For Envoy, each split repeats the names and the hash policies of its targets.
 pub fn of_split(split: &Split, targets: &[Target]) -> usize {
-    let own = split.targets.iter().filter_map(|position| targets.get(*position));
+    let own = split
+        .targets
+        .iter()
+        .filter_map(|position| targets.get(*position));
     let repeated =
         own.map(|target| target.server_name.heap_bytes() + target.balancing.heap_bytes());
-    size_of::<Split>() + repeated.chain(split.headers.iter().map(of_headers)).sum::<usize>()
+    size_of::<Split>()
+        + repeated
+            .chain(split.headers.iter().map(of_headers))
+            .sum::<usize>()
 }
 
 pub fn of_headers(HeaderRules { request, response }: &HeaderRules) -> usize {

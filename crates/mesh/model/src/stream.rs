@@ -126,7 +126,10 @@ pub struct ProxyState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outdated: Option<String>,
     /// True if its token has lost its permission.
-    #[serde(rename = "Revoked", skip_serializing_if = "tribune_api::json::is_default")]
+    #[serde(
+        rename = "Revoked",
+        skip_serializing_if = "tribune_api::json::is_default"
+    )]
     pub is_revoked: bool,
     /// The services that it should call or serve, but its token may not.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -140,7 +143,10 @@ impl fmt::Display for ProxyState {
             (Some(why), false) if fails_calls(why) => write!(out, "fails calls: {why}"),
             (Some(why), false) => write!(out, "may have an old configuration: {why}"),
             (Some(why), true) => {
-                write!(out, "needs a new token, and may have an old configuration: {why}")
+                write!(
+                    out,
+                    "needs a new token, and may have an old configuration: {why}"
+                )
             }
             (None, true) => write!(out, "needs a new token: {REVOKED_WARNING}"),
             (None, false) => match &*self.forbidden {
@@ -182,8 +188,10 @@ pub struct XdsClient {
 impl XdsClient {
     /// What keeps it from its configuration. It follows its name in a sentence.
     pub fn fault(&self) -> Option<String> {
-        let rejected =
-            self.rejections.iter().map(|(kind, why)| format!("rejected its {kind}: {why}"));
+        let rejected = self
+            .rejections
+            .iter()
+            .map(|(kind, why)| format!("rejected its {kind}: {why}"));
         let waits = (!self.waits_for.is_empty())
             .then(|| format!("waits for its configuration: {}", self.waits_for));
         let faults = Vec::from_iter(rejected.chain(waits));

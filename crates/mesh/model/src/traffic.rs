@@ -159,8 +159,22 @@ pub struct CallFigures {
 }
 
 impl From<CallSummary> for CallFigures {
-    fn from(CallSummary { requests, errors, denied, p50_us, p99_us }: CallSummary) -> CallFigures {
+    fn from(
+        CallSummary {
+            requests,
+            errors,
+            denied,
+            p50_us,
+            p99_us,
+        }: CallSummary,
+    ) -> CallFigures {
         let ms = |us: u32| f64::from(us) / 1000.0;
-        CallFigures { requests, errors, denied, p50_ms: p50_us.map(ms), p99_ms: p99_us.map(ms) }
+        CallFigures {
+            requests,
+            errors,
+            denied,
+            p50_ms: p50_us.map(ms),
+            p99_ms: p99_us.map(ms),
+        }
     }
 }

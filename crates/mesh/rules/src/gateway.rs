@@ -39,7 +39,11 @@ pub(crate) fn expand<'a, T: Listed>(
 ) -> impl Iterator<Item = (&'a str, &'a T)> {
     items.iter().flat_map(move |item| {
         let is_wildcard = item.name() == WILDCARD;
-        let names = if is_wildcard { unlisted(wildcard, items) } else { vec![item.name()] };
+        let names = if is_wildcard {
+            unlisted(wildcard, items)
+        } else {
+            vec![item.name()]
+        };
         names.into_iter().map(move |name| (name, item))
     })
 }
@@ -47,7 +51,11 @@ pub(crate) fn expand<'a, T: Listed>(
 /// The services that have no item of their own.
 fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> {
     let listed = items.iter().map(Listed::name).collect_set();
-    services.iter().map(String::as_str).filter(|name| !listed.contains(name)).collect()
+    services
+        .iter()
+        .map(String::as_str)
+        .filter(|name| !listed.contains(name))
+        .collect()
 }
 
 /// The services that a wildcard stands for: at an ingress gateway the ones in the mesh, and at a
@@ -89,11 +97,17 @@ pub fn is_name_of_server(host: &str, domain: &str, datacenters: &BTreeSet<String
     /// In DNS, these follow the name of a service or a node, and not `server`.
     const LOOKUPS: [&str; 6] = ["ingress", "service", "connect", "virtual", "query", "node"];
     let suffix = format!(".{}", domain.trim_matches('.').to_lowercase());
-    let Some(start) = host.trim_end_matches('.').strip_suffix(&suffix) else { return false };
+    let Some(start) = host.trim_end_matches('.').strip_suffix(&suffix) else {
+        return false;
+    };
     let mut labels = start.rsplit('.');
-    let datacenter = labels.next().filter(|datacenter| !LOOKUPS.contains(datacenter));
+    let datacenter = labels
+        .next()
+        .filter(|datacenter| !LOOKUPS.contains(datacenter));
     datacenter.is_some_and(|datacenter| match labels.next() {
-        Some(WILDCARD) => datacenters.iter().any(|known| known.eq_ignore_ascii_case(datacenter)),
+        Some(WILDCARD) => datacenters
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(datacenter)),
         label => label == Some("server"),
     })
 }
@@ -109,7 +123,9 @@ pub fn check_hosts(
     if new.kind != kind::INGRESS {
         return Ok(());
     }
-    let known = entries.get(kind::INGRESS, &new.name).map(|old| host_names(&read_row(old)));
+    let known = entries
+        .get(kind::INGRESS, &new.name)
+        .map(|old| host_names(&read_row(old)));
     for host in host_names(&read_row(new)) {
         require!(
             !is_name_of_server(&host, domain, datacenters)
@@ -166,8 +182,12 @@ pub fn services<E>(
     mut take: impl FnMut(usize) -> Result<(), E>,
 ) -> Result<Vec<GatewayService>, E> {
     let link = |service: &str, item: &dyn Listed| GatewayService {
-        gateway: ServiceRef { name: row.name.clone() },
-        service: ServiceRef { name: service.to_owned() },
+        gateway: ServiceRef {
+            name: row.name.clone(),
+        },
+        service: ServiceRef {
+            name: service.to_owned(),
+        },
         gateway_kind: row.kind.clone(),
         from_wildcard: item.name() == WILDCARD,
         create_index: row.create_index.0,
@@ -176,7 +196,11 @@ pub fn services<E>(
     };
     let mut all = Vec::new();
     if row.kind == kind::INGRESS {
-        let linked = row.links.iter().map(|link| link.to_ascii_lowercase()).collect_set();
+        let linked = row
+            .links
+            .iter()
+            .map(|link| link.to_ascii_lowercase())
+            .collect_set();
         for listener in read_row::<IngressGateway>(row).listeners.iter() {
             for (service, item) in expand(&listener.services, wildcard) {
                 let is_linked = linked.contains(&service.to_ascii_lowercase());

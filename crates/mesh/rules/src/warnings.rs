@@ -41,7 +41,9 @@ pub fn for_writer(entry: &Entry) -> Vec<String> {
 /// Only the parts of an entry that Tribune does not support.
 pub fn of_entry(entry: &Entry) -> Vec<String> {
     if let Some(feature) = missing_feature(entry) {
-        return vec![format!("this entry is stored, but has no effect: Tribune has no {feature}")];
+        return vec![format!(
+            "this entry is stored, but has no effect: Tribune has no {feature}"
+        )];
     }
     let mut findings = Findings::default();
     findings.add_marked(entry.as_field(), "");
@@ -59,7 +61,11 @@ pub fn of_entry(entry: &Entry) -> Vec<String> {
     warnings.extend(unknown_variables.iter().map(|variable| {
         format!("{variable} is not a known variable, so the header gets this text as it is")
     }));
-    if findings.without_effect.iter().any(|path| path.ends_with("SDS")) {
+    if findings
+        .without_effect
+        .iter()
+        .any(|path| path.ends_with("SDS"))
+    {
         warnings.push("a listener that needs a certificate from SDS stays closed".to_owned());
     }
     if let Entry::ServiceIntentions(entry) = entry {
@@ -70,16 +76,23 @@ pub fn of_entry(entry: &Entry) -> Vec<String> {
 
 /// What the writer of a service should know of its proxy, or of its sidecar's.
 pub fn of_service(service: &ServiceDefinition) -> Vec<String> {
-    let sidecar = service.connect.as_ref().and_then(|connect| connect.sidecar_service.as_ref());
+    let sidecar = service
+        .connect
+        .as_ref()
+        .and_then(|connect| connect.sidecar_service.as_ref());
     let (kind, proxy) = match sidecar {
         Some(sidecar) => (Some(ProxyKind::Sidecar), &sidecar.proxy),
         None => (ProxyKind::of(&service.kind), &service.proxy),
     };
-    let (Some(kind), Some(proxy)) = (kind, proxy) else { return Vec::new() };
+    let (Some(kind), Some(proxy)) = (kind, proxy) else {
+        return Vec::new();
+    };
     let raw = proxy.config.clone().unwrap_or_default();
     let mut findings = Findings::default();
     let settings = ProxySettings::read(&raw, &mut findings);
-    findings.without_effect.extend(of_other_kinds(kind, &settings.config));
+    findings
+        .without_effect
+        .extend(of_other_kinds(kind, &settings.config));
     for upstream in proxy.upstreams.iter().flatten() {
         UpstreamConfig::read(&upstream.config.clone().unwrap_or_default(), &mut findings);
     }
@@ -106,9 +119,11 @@ fn ineffective_field(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceRouter(entry) => {
             let mut matches = entry.routes.iter().map(|route| route.http_match());
-            matches.any(|http| http.case_insensitive && http.path_regex.is_set()).then_some(
-                "CaseInsensitive has no effect on a PathRegex: begin the expression with (?i)",
-            )
+            matches
+                .any(|http| http.case_insensitive && http.path_regex.is_set())
+                .then_some(
+                    "CaseInsensitive has no effect on a PathRegex: begin the expression with (?i)",
+                )
         }
         Entry::ServiceIntentions(entry) => {
             let permissions = entry.sources.iter().flat_map(|source| &source.permissions);
@@ -129,7 +144,11 @@ fn ineffective_field(entry: &Entry) -> Option<&'static str> {
 }
 
 fn limit_paths(config: &RawConfig) -> Vec<String> {
-    config.keys().filter(|key| is_limit(key)).map(|key| format!("Config.{key}")).collect()
+    config
+        .keys()
+        .filter(|key| is_limit(key))
+        .map(|key| format!("Config.{key}"))
+        .collect()
 }
 
 fn only_for_own_proxy(paths: &[String]) -> Option<String> {
@@ -141,7 +160,9 @@ fn only_for_own_proxy(paths: &[String]) -> Option<String> {
 pub(crate) fn of_missing_sni(services: &[LinkedService]) -> Option<String> {
     let with_tls = services.iter().filter(|service| service.ca_file.is_set());
     let without_sni = with_tls.filter(|service| !service.sni.is_set());
-    let names: Vec<String> = without_sni.map(|service| format!("{:?}", service.name)).collect();
+    let names: Vec<String> = without_sni
+        .map(|service| format!("{:?}", service.name))
+        .collect();
     if names.is_empty() {
         return None;
     }
@@ -154,8 +175,12 @@ pub(crate) fn of_missing_sni(services: &[LinkedService]) -> Option<String> {
 
 /// Returns the warning about a missing `SNI`, if it concerns this service of the gateway.
 pub fn of_missing_sni_for(entry: &TerminatingGateway, service: &str) -> Option<String> {
-    let named =
-        |name: &str| entry.services.iter().find(|item| item.name.eq_ignore_ascii_case(name));
+    let named = |name: &str| {
+        entry
+            .services
+            .iter()
+            .find(|item| item.name.eq_ignore_ascii_case(name))
+    };
     let item = named(service).or_else(|| named(WILDCARD))?;
     of_missing_sni(std::slice::from_ref(item))
 }
@@ -184,8 +209,11 @@ pub fn of_hidden_protocols(
     }
     let protocol = global.filter(|known| known.is_http())?;
     let (first, others) = names.split_first()?;
-    let more =
-        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    let more = if others.is_empty() {
+        String::new()
+    } else {
+        format!(" and {} more", others.len())
+    };
     Some(format!(
         "the service-defaults of {first:?}{more} have no Protocol, so routers, gateways and HTTP \
          intentions assume TCP, as in Consul: set Protocol = \"{protocol}\" there"
@@ -196,11 +224,16 @@ pub fn of_hidden_protocols(
 fn tiny_durations(entry: &Entry) -> Vec<String> {
     let mut warnings = Vec::new();
     entry.as_field().visit_fields("", &mut |path, _, field| {
-        let is_tiny =
-            || field.encode(DurationForm::Nanos).as_u64().is_some_and(|nanos| nanos < 1_000_000);
+        let is_tiny = || {
+            field
+                .encode(DurationForm::Nanos)
+                .as_u64()
+                .is_some_and(|nanos| nanos < 1_000_000)
+        };
         if matches!(field.shape(), Shape::Duration) && is_tiny() {
-            warnings
-                .push(format!("{path} is less than a millisecond: give it a unit, as in \"10s\""));
+            warnings.push(format!(
+                "{path} is less than a millisecond: give it a unit, as in \"10s\""
+            ));
         }
     });
     warnings
@@ -227,9 +260,14 @@ fn add_by_value(entry: &Entry, findings: &mut Findings) {
         Entry::ServiceDefaults(entry) => {
             add_modes(&entry.mode, &entry.mesh_gateway.mode, findings);
             add_tls_mode(&entry.mutual_tls_mode, findings);
-            let defaults = entry.upstream_config.as_ref().and_then(|all| all.defaults.as_ref());
+            let defaults = entry
+                .upstream_config
+                .as_ref()
+                .and_then(|all| all.defaults.as_ref());
             if defaults.is_some_and(|defaults| defaults.name.is_set()) {
-                findings.without_effect.push("UpstreamConfig.Defaults.Name".to_owned());
+                findings
+                    .without_effect
+                    .push("UpstreamConfig.Defaults.Name".to_owned());
             }
         }
         Entry::ProxyDefaults(entry) => {
@@ -240,13 +278,19 @@ fn add_by_value(entry: &Entry, findings: &mut Findings) {
         Entry::ServiceResolver(entry) => {
             let balancing = entry.load_balancer.as_ref();
             if balancing.is_some_and(|balancing| balancing.policy == BalancingPolicy::Random) {
-                findings.only_for_envoy.push("LoadBalancer.Policy".to_owned());
+                findings
+                    .only_for_envoy
+                    .push("LoadBalancer.Policy".to_owned());
             }
         }
         Entry::ServiceRouter(entry) => {
-            let mut conditions = entry.destinations().flat_map(|destination| &destination.retry_on);
+            let mut conditions = entry
+                .destinations()
+                .flat_map(|destination| &destination.retry_on);
             if conditions.any(|condition| *condition == RetryCondition::EnvoyRateLimited) {
-                findings.only_for_envoy.push("RetryOn envoy-ratelimited".to_owned());
+                findings
+                    .only_for_envoy
+                    .push("RetryOn envoy-ratelimited".to_owned());
             }
         }
         _ => {}
@@ -275,15 +319,19 @@ pub(crate) fn needs_mesh_gateway(mode: &Keyword<GatewayMode>) -> bool {
 /// The names of the headers that an entry sets or adds, with their values.
 fn header_values(entry: &Entry) -> impl Iterator<Item = (&String, &String)> {
     let edits: Vec<[&Option<HeaderEdits>; 2]> = match entry {
-        Entry::ServiceRouter(entry) => {
-            entry.destinations().map(|to| [&to.request_headers, &to.response_headers]).collect()
-        }
-        Entry::ServiceSplitter(entry) => {
-            entry.splits.iter().map(|to| [&to.request_headers, &to.response_headers]).collect()
-        }
-        Entry::IngressGateway(entry) => {
-            entry.services().map(|to| [&to.request_headers, &to.response_headers]).collect()
-        }
+        Entry::ServiceRouter(entry) => entry
+            .destinations()
+            .map(|to| [&to.request_headers, &to.response_headers])
+            .collect(),
+        Entry::ServiceSplitter(entry) => entry
+            .splits
+            .iter()
+            .map(|to| [&to.request_headers, &to.response_headers])
+            .collect(),
+        Entry::IngressGateway(entry) => entry
+            .services()
+            .map(|to| [&to.request_headers, &to.response_headers])
+            .collect(),
         _ => Vec::new(),
     };
     let edits = edits.into_iter().flatten().flatten();
@@ -307,17 +355,40 @@ pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> V
     let gateway_mode = Keyword::parse(&proxy.mesh_gateway.mode);
     add_modes(&Keyword::parse(&proxy.mode), &gateway_mode, &mut findings);
     let others = [
-        ("EnvoyExtensions", proxy.envoy_extensions.iter().flatten().next().is_some()),
-        ("LocalServicePorts", proxy.local_service_ports.iter().flatten().next().is_some()),
-        ("TransparentProxy", proxy.transparent_proxy != Default::default()),
+        (
+            "EnvoyExtensions",
+            proxy.envoy_extensions.iter().flatten().next().is_some(),
+        ),
+        (
+            "LocalServicePorts",
+            proxy.local_service_ports.iter().flatten().next().is_some(),
+        ),
+        (
+            "TransparentProxy",
+            proxy.transparent_proxy != Default::default(),
+        ),
     ];
-    let others =
-        others.into_iter().chain(proxy.upstreams.iter().flatten().flat_map(unsupported_fields));
+    let others = others.into_iter().chain(
+        proxy
+            .upstreams
+            .iter()
+            .flatten()
+            .flat_map(unsupported_fields),
+    );
     let given = others.filter(|(_, is_set)| *is_set);
-    findings.without_effect.extend(given.map(|(path, _)| path.to_owned()));
+    findings
+        .without_effect
+        .extend(given.map(|(path, _)| path.to_owned()));
     // Nomad sets this for every job.
-    findings.only_for_envoy.retain(|path| path != "Config.envoy_stats_tags");
-    let Findings { without_effect, only_for_envoy, invalid, adjusted } = &mut findings;
+    findings
+        .only_for_envoy
+        .retain(|path| path != "Config.envoy_stats_tags");
+    let Findings {
+        without_effect,
+        only_for_envoy,
+        invalid,
+        adjusted,
+    } = &mut findings;
     for paths in [without_effect, only_for_envoy, invalid, adjusted] {
         paths.order();
         paths.dedup();
@@ -330,11 +401,26 @@ fn unsupported_fields(upstream: &Upstream) -> [(&'static str, bool); 5] {
     let is_foreign = |name: &str| !["", "default"].contains(&name);
     let gateway_mode = Keyword::parse(&upstream.mesh_gateway.mode);
     [
-        ("Upstreams.DestinationNamespace", is_foreign(&upstream.destination_namespace)),
-        ("Upstreams.DestinationPartition", is_foreign(&upstream.destination_partition)),
-        ("Upstreams.LocalBindSocketPath", upstream.local_bind_socket_path.is_set()),
-        ("Upstreams.LocalBindSocketMode", upstream.local_bind_socket_mode.is_set()),
-        ("Upstreams.MeshGateway.Mode", needs_mesh_gateway(&gateway_mode)),
+        (
+            "Upstreams.DestinationNamespace",
+            is_foreign(&upstream.destination_namespace),
+        ),
+        (
+            "Upstreams.DestinationPartition",
+            is_foreign(&upstream.destination_partition),
+        ),
+        (
+            "Upstreams.LocalBindSocketPath",
+            upstream.local_bind_socket_path.is_set(),
+        ),
+        (
+            "Upstreams.LocalBindSocketMode",
+            upstream.local_bind_socket_mode.is_set(),
+        ),
+        (
+            "Upstreams.MeshGateway.Mode",
+            needs_mesh_gateway(&gateway_mode),
+        ),
     ]
 }
 
@@ -365,13 +451,25 @@ pub(crate) fn of_other_kinds(kind: ProxyKind, config: &ProxyConfig) -> Vec<Strin
 
 fn sentences(findings: &Findings) -> Vec<String> {
     let lists = [
-        ("these settings have no effect in this release", &findings.without_effect),
+        (
+            "these settings have no effect in this release",
+            &findings.without_effect,
+        ),
         (ONLY_ENVOY, &findings.only_for_envoy),
     ];
     let lists = lists.into_iter().filter(|(_, paths)| !paths.is_empty());
     let lists = lists.map(|(start, paths)| format!("{start}: {}", paths.join(", ")));
-    let ignored = findings.invalid.iter().map(|why| format!("a setting is ignored: {why}"));
-    findings.adjusted.iter().cloned().chain(lists).chain(ignored).collect()
+    let ignored = findings
+        .invalid
+        .iter()
+        .map(|why| format!("a setting is ignored: {why}"));
+    findings
+        .adjusted
+        .iter()
+        .cloned()
+        .chain(lists)
+        .chain(ignored)
+        .collect()
 }
 
 /// A setting that may restrict access, and that no proxy can obey.
@@ -403,8 +501,10 @@ impl Restriction {
     }
 
     pub fn of_service_defaults(entry: &ServiceDefaults) -> Option<Restriction> {
-        Restriction::of_extensions(&entry.envoy_extensions)
-            .or(entry.rate_limits.is_set().then_some(Restriction::RateLimits))
+        Restriction::of_extensions(&entry.envoy_extensions).or(entry
+            .rate_limits
+            .is_set()
+            .then_some(Restriction::RateLimits))
     }
 
     pub fn of_proxy_defaults(entry: &ProxyDefaults) -> Option<Restriction> {
@@ -421,7 +521,10 @@ impl Restriction {
     }
 
     fn of_config(config: &ProxyConfig) -> Option<Restriction> {
-        config.public_listener_json.is_set().then_some(Restriction::PublicListener)
+        config
+            .public_listener_json
+            .is_set()
+            .then_some(Restriction::PublicListener)
     }
 
     fn of_extensions(extensions: &[EnvoyExtension]) -> Option<Restriction> {

@@ -47,27 +47,43 @@ impl EntryWrite {
     /// The entry whose index it checks, and that index.
     pub fn condition(&mut self) -> Option<(EntryKey, &mut u64)> {
         match self {
-            EntryWrite::Put { json, cas: Some(cas) } => {
+            EntryWrite::Put {
+                json,
+                cas: Some(cas),
+            } => {
                 let entry = Entry::parse(json.expose()).ok()?;
                 Some((EntryKey::new(entry.kind(), entry.name()), cas))
             }
-            EntryWrite::Delete { kind, name, cas: Some(cas) } => {
-                Some((EntryKey::new(kind, name), cas))
-            }
+            EntryWrite::Delete {
+                kind,
+                name,
+                cas: Some(cas),
+            } => Some((EntryKey::new(kind, name), cas)),
             _ => None,
         }
     }
 
     /// The intention that it deletes by its names.
     pub fn deleted_intention(&self) -> Option<IntentionId> {
-        let EntryWrite::Intention(IntentionWrite::Delete, json) = self else { return None };
-        let sent = ApiIntention::parse(json).ok().filter(|sent| sent.id.is_empty())?;
+        let EntryWrite::Intention(IntentionWrite::Delete, json) = self else {
+            return None;
+        };
+        let sent = ApiIntention::parse(json)
+            .ok()
+            .filter(|sent| sent.id.is_empty())?;
         let entry = EntryKey::new(kind::INTENTIONS, &sent.destination_name);
-        Some(IntentionId { entry, caller: sent.source_name, peer: sent.source_peer })
+        Some(IntentionId {
+            entry,
+            caller: sent.source_name,
+            peer: sent.source_peer,
+        })
     }
 
     pub fn only_deletes(&self) -> bool {
-        matches!(self, EntryWrite::Delete { .. } | EntryWrite::Intention(IntentionWrite::Delete, _))
+        matches!(
+            self,
+            EntryWrite::Delete { .. } | EntryWrite::Intention(IntentionWrite::Delete, _)
+        )
     }
 }
 
@@ -118,9 +134,12 @@ pub fn plan(
 ) -> Result<Option<EntryCommand>, WriteError> {
     let authorize = |kind: &str, name: &str| {
         let old = entries.get(kind, name).map_or(name, |old| &old.name);
-        let mut needs =
-            [name, old].into_iter().filter_map(|name| kind::need(kind, name, Access::Write));
-        needs.try_for_each(|need| rights.require(need)).map(|()| EntryKey::new(kind, name))
+        let mut needs = [name, old]
+            .into_iter()
+            .filter_map(|name| kind::need(kind, name, Access::Write));
+        needs
+            .try_for_each(|need| rights.require(need))
+            .map(|()| EntryKey::new(kind, name))
     };
     let (key, new, cas) = match write {
         EntryWrite::Put { json, cas } => {
@@ -132,7 +151,11 @@ pub fn plan(
             let sent = ApiIntention::parse(json)?;
             let destination = destination(entries, *write, &sent)?;
             let key = authorize(kind::INTENTIONS, &destination)?;
-            (key, intention::write::changed(entries, *write, &destination, sent)?, None)
+            (
+                key,
+                intention::write::changed(entries, *write, &destination, sent)?,
+                None,
+            )
         }
         EntryWrite::Addresses(service, addresses) => {
             authorize(kind::MANUAL_ADDRESSES, service)?;
@@ -146,7 +169,10 @@ pub fn plan(
     };
     let new = new.map(checked_row).transpose()?;
     let old = entries.get(&key.kind, &key.name);
-    let mut command = EntryCommand { checked_at: entries.indexes.all, ..EntryCommand::default() };
+    let mut command = EntryCommand {
+        checked_at: entries.indexes.all,
+        ..EntryCommand::default()
+    };
     let holds = cas.is_none_or(|cas| cas == old.map_or(0, |old| old.modify_index.0));
     match (old, new) {
         (None, None) => return Ok(Some(command)),
@@ -156,11 +182,22 @@ pub fn plan(
         (_, None) => command.delete.push(key.clone()),
     }
     let after = applied(entries, &command)?;
-    let name = command.put.first().or(old.map(|old| &**old)).map_or("", |row| &row.name);
+    let name = command
+        .put
+        .first()
+        .or(old.map(|old| &**old))
+        .map_or("", |row| &row.name);
     // A chain that a restore or an earlier version has left too large must be able to shrink.
     for service in &check_graph(&after, datacenter, &key.kind, name)? {
-        let request = ChainRequest { service, datacenter, ..ChainRequest::default() };
-        if !matches!(chain::compile(entries, &request), Err(ChainError::TooLarge(_))) {
+        let request = ChainRequest {
+            service,
+            datacenter,
+            ..ChainRequest::default()
+        };
+        if !matches!(
+            chain::compile(entries, &request),
+            Err(ChainError::TooLarge(_))
+        ) {
             return Err(ChainError::TooLarge(service.clone()).into());
         }
     }
@@ -191,25 +228,43 @@ fn destination(
     if sent.id.is_empty() || write == IntentionWrite::Put {
         return Ok(sent.destination_name.clone());
     }
-    let verb = if write == IntentionWrite::Delete { "delete" } else { "modify" };
-    intention::write::destination_of(entries, &sent.id)
-        .ok_or_else(|| WriteError::UnknownIntention { verb, id: sent.id.clone() })
+    let verb = if write == IntentionWrite::Delete {
+        "delete"
+    } else {
+        "modify"
+    };
+    intention::write::destination_of(entries, &sent.id).ok_or_else(|| {
+        WriteError::UnknownIntention {
+            verb,
+            id: sent.id.clone(),
+        }
+    })
 }
 
 fn assign(entries: &EntryTables, service: &str, addresses: &[String]) -> EntryCommand {
-    let mut command = EntryCommand { checked_at: entries.indexes.all, ..EntryCommand::default() };
+    let mut command = EntryCommand {
+        checked_at: entries.indexes.all,
+        ..EntryCommand::default()
+    };
     let mut store = |name: &str, addresses: Vec<String>| {
         if addresses.is_empty() {
-            command.delete.push(EntryKey::new(kind::MANUAL_ADDRESSES, name));
+            command
+                .delete
+                .push(EntryKey::new(kind::MANUAL_ADDRESSES, name));
         } else {
-            let entry = ManualAddresses { name: name.to_owned(), addresses, ..Default::default() };
+            let entry = ManualAddresses {
+                name: name.to_owned(),
+                addresses,
+                ..Default::default()
+            };
             command.put.push(entry.to_row());
         }
     };
     for other in entries.list(kind::MANUAL_ADDRESSES) {
         let held = read_row::<ManualAddresses>(other).addresses;
-        let (lost, kept): (Vec<_>, _) =
-            held.into_iter().partition(|address| addresses.contains(address));
+        let (lost, kept): (Vec<_>, _) = held
+            .into_iter()
+            .partition(|address| addresses.contains(address));
         if !lost.is_empty() && !other.name.eq_ignore_ascii_case(service) {
             store(&other.name, kept);
         }
@@ -231,7 +286,9 @@ pub fn check_graph(
 ) -> Result<Vec<String>, WriteError> {
     if let Some(other) = kind::GATEWAYS.into_iter().find(|other| *other != changed) {
         require!(
-            kind::GATEWAYS.iter().any(|kind| entries.get(kind, name).is_none())
+            kind::GATEWAYS
+                .iter()
+                .any(|kind| entries.get(kind, name).is_none())
                 || !kind::GATEWAYS.contains(&changed),
             "cannot create a {changed:?} config entry with name {name:?}, a {other:?} config entry \
              with that name already exists"
@@ -241,7 +298,11 @@ pub fn check_graph(
     let listeners = listener_protocols(entries, &services);
     let mut too_large = Vec::new();
     for service in &services {
-        let request = ChainRequest { service, datacenter, ..ChainRequest::default() };
+        let request = ChainRequest {
+            service,
+            datacenter,
+            ..ChainRequest::default()
+        };
         let protocol = match chain::compile(entries, &request) {
             Err(ChainError::TooLarge(service)) => {
                 too_large.push(service);
@@ -258,7 +319,10 @@ pub fn check_graph(
         }
         let has_permissions = || {
             let intentions = entries.find_or_empty::<ServiceIntentions>(service);
-            intentions.sources.iter().any(|source| !source.permissions.is_empty())
+            intentions
+                .sources
+                .iter()
+                .any(|source| !source.permissions.is_empty())
         };
         require!(
             protocol.is_http() || !has_permissions(),
@@ -298,7 +362,12 @@ fn listener_protocols<'a>(
 fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
     let mut services = match changed {
         kind::PROXY_DEFAULTS => {
-            let kinds = [kind::ROUTER, kind::SPLITTER, kind::RESOLVER, kind::INTENTIONS];
+            let kinds = [
+                kind::ROUTER,
+                kind::SPLITTER,
+                kind::RESOLVER,
+                kind::INTENTIONS,
+            ];
             let mut named = Vec::new();
             for named_kind in kinds {
                 for row in entries.list(named_kind) {
@@ -310,9 +379,10 @@ fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
             }
             named
         }
-        kind::INGRESS => {
-            entries.get(changed, name).map(|row| row.links.clone()).unwrap_or_default()
-        }
+        kind::INGRESS => entries
+            .get(changed, name)
+            .map(|row| row.links.clone())
+            .unwrap_or_default(),
         kind::INTENTIONS => vec![name.to_owned()],
         _ if kind::OF_CHAIN.contains(&changed) => chain::with_dependants(entries, name),
         _ => Vec::new(),

@@ -47,7 +47,10 @@ impl AccessLog {
         let sink = match sink {
             LogSink::Off => return None,
             LogSink::File(path) if is_in_agent => {
-                tracing::warn!(path, "a sidecar within the agent writes its access log to stdout");
+                tracing::warn!(
+                    path,
+                    "a sidecar within the agent writes its access log to stdout"
+                );
                 Sink::Stdout
             }
             LogSink::File(path) => Sink::File(path.into()),
@@ -55,14 +58,21 @@ impl AccessLog {
             LogSink::Stderr => Sink::Stderr,
         };
         let lines = LineWriter::start(sink, 1).ok()?;
-        Some(Arc::new(AccessLog { lines, dropped: AtomicU64::new(0) }))
+        Some(Arc::new(AccessLog {
+            lines,
+            dropped: AtomicU64::new(0),
+        }))
     }
 
     pub fn write(&self, access: Access<'_>) {
         let dropped_before = self.dropped.swap(0, Relaxed);
         let time = GoTime::from_unix_ms(wall_ms()).to_string();
-        let line =
-            serde_json::to_string(&Line { access, time, dropped_before }).unwrap_or_default();
+        let line = serde_json::to_string(&Line {
+            access,
+            time,
+            dropped_before,
+        })
+        .unwrap_or_default();
         if !self.lines.write(visible::json(&(line + "\n")).as_bytes()) {
             self.dropped.fetch_add(dropped_before + 1, Relaxed);
         }

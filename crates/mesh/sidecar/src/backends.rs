@@ -64,11 +64,14 @@ impl Backends {
     /// Returns the backend of each target, unless it cannot be used.
     pub fn replace(
         &mut self,
-        Plan { targets, limits, .. }: &Plan,
+        Plan {
+            targets, limits, ..
+        }: &Plan,
         own: Option<&Arc<Identity>>,
         monitor: &Monitor,
     ) -> Vec<Option<Arc<Planned>>> {
-        self.instances.retain(|known| targets.iter().any(|target| target.source == known.source));
+        self.instances
+            .retain(|known| targets.iter().any(|target| target.source == known.source));
         let mut fault = None;
         let backend = |target: &Target| {
             let own = caller_of(target, own);
@@ -77,12 +80,17 @@ impl Backends {
                     && known.identity.as_ref().map(Arc::as_ptr) == own.map(Arc::as_ptr)
             };
             let known = self.all.iter().find(is_same).cloned();
-            if known.as_ref().is_some_and(|known| known.has_current_files()) {
+            if known
+                .as_ref()
+                .is_some_and(|known| known.has_current_files())
+            {
                 return known;
             }
             match Planned::new(target, *limits, own, monitor) {
                 Ok(new) => {
-                    self.instances.iter().for_each(|instances| new.follow(instances));
+                    self.instances
+                        .iter()
+                        .for_each(|instances| new.follow(instances));
                     Some(Arc::new(new))
                 }
                 Err(why) => {
@@ -107,14 +115,21 @@ impl Backends {
     /// True if a file has changed, or could not be loaded.
     pub fn need_reload(&self, plan: &Plan) -> bool {
         let is_current = |target: &Target| {
-            self.all.iter().any(|known| known.target == *target && known.has_current_files())
+            self.all
+                .iter()
+                .any(|known| known.target == *target && known.has_current_files())
         };
-        plan.targets.iter().any(|target| target.files.ca.is_some() && !is_current(target))
+        plan.targets
+            .iter()
+            .any(|target| target.files.ca.is_some() && !is_current(target))
     }
 
     pub fn follow(&mut self, instances: Instances) {
-        self.all.iter().for_each(|planned| planned.follow(&instances));
-        self.instances.retain(|known| known.source != instances.source);
+        self.all
+            .iter()
+            .for_each(|planned| planned.follow(&instances));
+        self.instances
+            .retain(|known| known.source != instances.source);
         self.instances.push(instances);
     }
 
@@ -139,11 +154,22 @@ impl Planned {
         monitor: &Monitor,
     ) -> Result<Planned, BackendError> {
         let file_stamps = file_stamps(target);
-        let Source { kind, name, datacenter, .. } = &target.source;
+        let Source {
+            kind,
+            name,
+            datacenter,
+            ..
+        } = &target.source;
         // A prepared query may fail over to any datacenter.
-        let datacenter =
-            if *kind == SourceKind::Mesh { datacenter.to_lowercase() } else { String::new() };
-        let expected = Arc::new(Expected { service: watch::Sender::new(name.clone()), datacenter });
+        let datacenter = if *kind == SourceKind::Mesh {
+            datacenter.to_lowercase()
+        } else {
+            String::new()
+        };
+        let expected = Arc::new(Expected {
+            service: watch::Sender::new(name.clone()),
+            datacenter,
+        });
         let (tls, server_name) = match kind {
             SourceKind::Address | SourceKind::Catalog => {
                 (outside::load(target)?, target.server_name.clone())
@@ -155,12 +181,16 @@ impl Planned {
                 let name = Some(format!("{}{}", target.server_name, own.trust_domain));
                 (
                     Some(tls),
-                    name.filter(|name| ServerName::try_from(&**name).is_ok()).unwrap_or_default(),
+                    name.filter(|name| ServerName::try_from(&**name).is_ok())
+                        .unwrap_or_default(),
                 )
             }
         };
-        let settings =
-            LoadBalancer { instance_server_name: server_name, limits, ..settings(target) };
+        let settings = LoadBalancer {
+            instance_server_name: server_name,
+            limits,
+            ..settings(target)
+        };
         let (config, lifetimes) = tls.map(|tls| (Arc::new(tls.config), tls.lifetimes)).unzip();
         let mut backend = Backend::new(settings, config)?;
         backend.lifetimes = lifetimes;
@@ -191,10 +221,20 @@ impl Planned {
         self.file_stamps == file_stamps(&self.target)
     }
 
-    fn follow(&self, Instances { source, service, rows, left }: &Instances) {
+    fn follow(
+        &self,
+        Instances {
+            source,
+            service,
+            rows,
+            left,
+        }: &Instances,
+    ) {
         if *source == self.target.source {
             self.expected.service.send_replace(service.clone());
-            self.backend.instances.take_over(rows.as_bytes(), &left.iter().cloned().collect());
+            self.backend
+                .instances
+                .take_over(rows.as_bytes(), &left.iter().cloned().collect());
         }
     }
 }
@@ -209,7 +249,11 @@ fn settings(target: &Target) -> LoadBalancer {
         },
         filter: target.source.filter.clone(),
         // This only decides whether the handshake names a protocol.
-        protocol: if target.is_http2 { Protocol::Http } else { Protocol::Tcp },
+        protocol: if target.is_http2 {
+            Protocol::Http
+        } else {
+            Protocol::Tcp
+        },
         policy: match target.balancing.policy.known() {
             Some(BalancingPolicy::LeastRequest) => Policy::LeastRequests,
             _ if target.balancing.uses_hash() && !target.balancing.hash_policies.is_empty() => {
@@ -249,7 +293,11 @@ fn mesh_tls(
 }
 
 fn file_stamps(Target { files, .. }: &Target) -> Vec<Option<FileStamp>> {
-    [&files.ca, &files.cert, &files.key].into_iter().flatten().map(FileStamp::of).collect()
+    [&files.ca, &files.cert, &files.key]
+        .into_iter()
+        .flatten()
+        .map(FileStamp::of)
+        .collect()
 }
 
 #[cfg(test)]
@@ -258,13 +306,28 @@ mod tests {
 
     #[test]
     fn the_instances_of_a_target_are_forgotten_when_it_leaves_the_plan() {
-        let source = Source { kind: SourceKind::Catalog, name: "db".into(), ..Source::default() };
-        let target = Target { source: source.clone(), ..Target::default() };
-        let plan = Plan { targets: vec![target], ..Plan::default() };
+        let source = Source {
+            kind: SourceKind::Catalog,
+            name: "db".into(),
+            ..Source::default()
+        };
+        let target = Target {
+            source: source.clone(),
+            ..Target::default()
+        };
+        let plan = Plan {
+            targets: vec![target],
+            ..Plan::default()
+        };
         let monitor = Monitor::new("edge");
         let mut backends = Backends::default();
         let rows = r#"[{"Node": {"Node": "a"}, "Service": {"ID": "db"}}]"#.to_owned();
-        backends.follow(Instances { source, service: "db".into(), rows, left: Vec::new() });
+        backends.follow(Instances {
+            source,
+            service: "db".into(),
+            rows,
+            left: Vec::new(),
+        });
 
         backends.replace(&plan, None, &monitor);
         assert_eq!(backends.all[0].backend.status().len(), 1);
@@ -277,21 +340,42 @@ mod tests {
     fn a_missing_file_is_tried_again_and_a_broken_one_changes_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let ca = folder.path().join("ca.pem");
-        let source = Source { kind: SourceKind::Catalog, name: "db".into(), ..Source::default() };
-        let mut target = Target { source, ..Target::default() };
+        let source = Source {
+            kind: SourceKind::Catalog,
+            name: "db".into(),
+            ..Source::default()
+        };
+        let mut target = Target {
+            source,
+            ..Target::default()
+        };
         target.files.ca = Some(ca.display().to_string());
-        let plan = Plan { targets: vec![target], ..Plan::default() };
+        let plan = Plan {
+            targets: vec![target],
+            ..Plan::default()
+        };
         let (mut backends, monitor) = (Backends::default(), Monitor::new("edge"));
         let mut load = |content: Option<String>| {
-            content.into_iter().for_each(|content| std::fs::write(&ca, content).unwrap());
+            content
+                .into_iter()
+                .for_each(|content| std::fs::write(&ca, content).unwrap());
             assert!(backends.need_reload(&plan));
-            (backends.replace(&plan, None, &monitor).remove(0), backends.need_reload(&plan))
+            (
+                backends.replace(&plan, None, &monitor).remove(0),
+                backends.need_reload(&plan),
+            )
         };
         let root = || rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
         assert!(matches!(load(None), (None, true)));
-        let (Some(first), false) = load(Some(root())) else { panic!() };
-        let (Some(kept), true) = load(Some("half".into())) else { panic!() };
-        let (Some(new), false) = load(Some(root() + &root())) else { panic!() };
+        let (Some(first), false) = load(Some(root())) else {
+            panic!()
+        };
+        let (Some(kept), true) = load(Some("half".into())) else {
+            panic!()
+        };
+        let (Some(new), false) = load(Some(root() + &root())) else {
+            panic!()
+        };
         assert!(matches!(load(Some(String::new())), (Some(_), true)));
         assert!(backends.fault.unwrap().ends_with("contains no certificate"));
         assert!(Arc::ptr_eq(&first, &kept) && !Arc::ptr_eq(&first, &new));

@@ -62,7 +62,11 @@ struct Leaf {
 impl Caller {
     pub fn new(service: &str) -> Arc<Caller> {
         let (service, known) = (service.to_owned(), watch::Sender::default());
-        Arc::new(Caller { service, own: Arc::default(), known })
+        Arc::new(Caller {
+            service,
+            own: Arc::default(),
+            known,
+        })
     }
 
     /// Takes a response of `/v1/agent/connect/ca/leaf/SERVICE`.
@@ -72,7 +76,11 @@ impl Caller {
     pub fn set_leaf(&self, body: &[u8]) -> Result<(), CallerError> {
         let leaf: Leaf = serde_json::from_slice(body).map_err(|_| CallerError::Malformed)?;
         let key = certified_from_pem(&leaf.chain, &leaf.key)?;
-        let id = key.cert.first().and_then(identity_of).filter(|id| id.service == self.service);
+        let id = key
+            .cert
+            .first()
+            .and_then(identity_of)
+            .filter(|id| id.service == self.service);
         let id = id.ok_or_else(|| CallerError::OtherService(self.service.clone()))?;
         set_own_certificate(&self.own, key);
         self.known.send_modify(|known| known.id = Some(id));
@@ -97,7 +105,8 @@ impl Caller {
             earlier.distrust_all();
         }
         let trust = Identity::trusting(&trust_domain, &pem);
-        self.known.send_modify(|known| known.trust = Some(trust.into()));
+        self.known
+            .send_modify(|known| known.trust = Some(trust.into()));
         Ok(())
     }
 
@@ -109,7 +118,11 @@ impl Caller {
                 return lifetime::already_over();
             };
             let handshake = trust.handshake(peer_chain, Role::Server);
-            Handshake { own: &caller.own, ..handshake }.lifetime(wall_ms())
+            Handshake {
+                own: &caller.own,
+                ..handshake
+            }
+            .lifetime(wall_ms())
         })
     }
 
@@ -117,7 +130,9 @@ impl Caller {
     pub async fn ready(&self) {
         let mut known = self.known.subscribe();
         // It fails only without a sender, which `self` has.
-        let _ = known.wait_for(|known| known.id.is_some() && known.trust.is_some()).await;
+        let _ = known
+            .wait_for(|known| known.id.is_some() && known.trust.is_some())
+            .await;
     }
 
     /// How to call a service: only a peer with its certificate is accepted. An empty datacenter
@@ -141,7 +156,15 @@ impl Caller {
                 || Error::General("this balancer has no certificate of the mesh yet".into());
             let (trust, datacenter) = checked.place().ok_or_else(early)?;
             let service = watch::Sender::new(checked.service.clone());
-            trust.verify(leaf, others, Some(&Expected { service, datacenter }), now)
+            trust.verify(
+                leaf,
+                others,
+                Some(&Expected {
+                    service,
+                    datacenter,
+                }),
+                now,
+            )
         }));
         let config = client_config(verifier, self.own.clone(), false)?;
         Ok((config.into(), Arc::new(move || callee.server_name())))
@@ -159,7 +182,11 @@ impl Callee {
     fn place(&self) -> Option<(Arc<Identity>, String)> {
         let known = self.caller.known.borrow();
         let own = &known.id.as_ref()?.datacenter;
-        let datacenter = if self.datacenter.is_empty() { own } else { &self.datacenter };
+        let datacenter = if self.datacenter.is_empty() {
+            own
+        } else {
+            &self.datacenter
+        };
         Some((known.trust.clone()?, datacenter.clone()))
     }
 
@@ -208,7 +235,9 @@ mod tests {
 
         fn leaf(&self, service: &str) -> Vec<u8> {
             let Certificate { chain, key, .. } = self.sign("dc1", service);
-            json!({"CertPEM": chain, "PrivateKeyPEM": key.expose()}).to_string().into()
+            json!({"CertPEM": chain, "PrivateKeyPEM": key.expose()})
+                .to_string()
+                .into()
         }
 
         fn roots(&self) -> Vec<u8> {
@@ -223,7 +252,9 @@ mod tests {
         let acceptor = TlsAcceptor::from(Arc::new(sidecar.server(true, false).unwrap()));
         let (near, far) = tokio::io::duplex(1 << 16);
         let connect = TlsConnector::from(config.clone()).connect("db".try_into().unwrap(), near);
-        let (Ok(_), Ok(far)) = tokio::join!(connect, acceptor.accept(far)) else { return None };
+        let (Ok(_), Ok(far)) = tokio::join!(connect, acceptor.accept(far)) else {
+            return None;
+        };
         Some(identity_of(&far.get_ref().1.peer_certificates()?[0])?.service)
     }
 
@@ -247,21 +278,40 @@ mod tests {
     async fn one_configuration_verifies_its_callee_and_follows_a_change_of_the_root() {
         let (caller, old, new) = (Caller::new("edge"), Ca::new(), Ca::new());
         let (config, name) = caller.tls("db", "").unwrap();
-        assert_eq!((call(&config, old.sign("dc1", "db")).await, name()), (None, None));
+        assert_eq!(
+            (call(&config, old.sign("dc1", "db")).await, name()),
+            (None, None)
+        );
         for ca in [&old, &new] {
             caller.set_roots(&ca.roots()).unwrap();
             caller.set_leaf(&ca.leaf("edge")).unwrap();
             caller.ready().await;
-            assert_eq!(call(&config, ca.sign("dc1", "db")).await.as_deref(), Some("edge"));
+            assert_eq!(
+                call(&config, ca.sign("dc1", "db")).await.as_deref(),
+                Some("edge")
+            );
         }
         assert_eq!(name().unwrap().to_str(), "db.default.dc1.internal.a.consul");
-        for wrong in [old.sign("dc1", "db"), new.sign("dc2", "db"), new.sign("dc1", "bank")] {
+        for wrong in [
+            old.sign("dc1", "db"),
+            new.sign("dc2", "db"),
+            new.sign("dc1", "bank"),
+        ] {
             assert_eq!(call(&config, wrong).await, None);
         }
         assert!(matches!(caller.set_roots(b"{}"), Err(CallerError::NoRoots)));
-        assert!(matches!(caller.set_leaf(b"null"), Err(CallerError::Malformed)));
-        assert!(matches!(caller.set_leaf(&new.leaf("web")), Err(CallerError::OtherService(_))));
+        assert!(matches!(
+            caller.set_leaf(b"null"),
+            Err(CallerError::Malformed)
+        ));
+        assert!(matches!(
+            caller.set_leaf(&new.leaf("web")),
+            Err(CallerError::OtherService(_))
+        ));
         let (remote, _) = caller.tls("db", "DC2").unwrap();
-        assert_eq!(call(&remote, new.sign("dc2", "db")).await.as_deref(), Some("edge"));
+        assert_eq!(
+            call(&remote, new.sign("dc2", "db")).await.as_deref(),
+            Some("edge")
+        );
     }
 }

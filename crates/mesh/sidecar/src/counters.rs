@@ -53,7 +53,12 @@ impl Default for Counters {
 
 impl Counters {
     pub fn add_request(&self, is_allowed: bool) {
-        if is_allowed { &self.requests } else { &self.denied }.fetch_add(1, Relaxed);
+        if is_allowed {
+            &self.requests
+        } else {
+            &self.denied
+        }
+        .fetch_add(1, Relaxed);
     }
 
     pub fn add_error(&self) {
@@ -114,7 +119,10 @@ impl Incoming {
         };
         // Denials are as urgent as errors while no call is allowed.
         let denied = if calls.requests == 0 { calls.denied } else { 0 };
-        let news = News { calls: calls.requests + denied, errors: calls.errors + denied };
+        let news = News {
+            calls: calls.requests + denied,
+            errors: calls.errors + denied,
+        };
         let is_first = |count: fn(Counts) -> u64| count(before) == 0 && count(now) > 0;
         let is_due = is_first(|counts| counts.requests)
             || is_first(|counts| counts.errors)
@@ -163,18 +171,28 @@ impl SentCounters {
     pub fn add_failure(&self, cause: FailureCause) {
         self.cause.replace(Some(cause));
         let was_sent = matches!(cause, FailureCause::Timeout | FailureCause::Broken);
-        if was_sent { &self.unanswered } else { &self.unreached }.fetch_add(1, Relaxed);
+        if was_sent {
+            &self.unanswered
+        } else {
+            &self.unreached
+        }
+        .fetch_add(1, Relaxed);
     }
 
     fn read(&self) -> News {
         let failures = self.unreached.load(Relaxed) + self.unanswered.load(Relaxed);
         let errors = failures + self.error_responses.load(Relaxed);
-        News { calls: self.answered.load(Relaxed) + errors, errors }
+        News {
+            calls: self.answered.load(Relaxed) + errors,
+            errors,
+        }
     }
 
     fn take(&self) -> SentCalls {
-        let (unreached, unanswered) =
-            (self.unreached.swap(0, Relaxed), self.unanswered.swap(0, Relaxed));
+        let (unreached, unanswered) = (
+            self.unreached.swap(0, Relaxed),
+            self.unanswered.swap(0, Relaxed),
+        );
         let error_responses = self.error_responses.swap(0, Relaxed);
         SentCalls {
             calls: self.answered.swap(0, Relaxed) + error_responses + unreached + unanswered,
@@ -206,7 +224,10 @@ impl Outgoing {
         }
         let sent = self.counters.take();
         let errors = sent.error_responses + sent.unreached + sent.unanswered;
-        let news = News { calls: sent.calls, errors };
+        let news = News {
+            calls: sent.calls,
+            errors,
+        };
         self.pace.note_report(second, news);
         if news.errors > 0 {
             self.quiet_from = second + AFTER_FAILURE_S;
@@ -257,7 +278,10 @@ struct LastCause(Mutex<Option<FailureCause>>);
 
 impl LastCause {
     fn replace(&self, cause: Option<FailureCause>) -> Option<FailureCause> {
-        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), cause)
+        std::mem::replace(
+            &mut self.0.lock().unwrap_or_else(PoisonError::into_inner),
+            cause,
+        )
     }
 }
 
@@ -286,8 +310,13 @@ mod tests {
         let mut incoming = Incoming::default();
         incoming.counters.add_request(true);
         incoming.counters.add_latency(Duration::from_millis(10));
-        let p50_us = [1, REMINDER_S]
-            .map(|second| incoming.report(second, "web").unwrap().latencies.percentile_us(50));
+        let p50_us = [1, REMINDER_S].map(|second| {
+            incoming
+                .report(second, "web")
+                .unwrap()
+                .latencies
+                .percentile_us(50)
+        });
         assert_eq!(p50_us, [Some(9216), None]);
     }
 
@@ -304,7 +333,10 @@ mod tests {
             let sent = outgoing.report(second);
             reports.extend(sent.map(|sent| (second, sent.calls, sent.unreached, sent.unanswered)));
         }
-        assert_eq!(reports[..4], [(25, 5, 1, 0), (27, 2, 0, 1), (29, 2, 0, 0), (30, 1, 0, 0)]);
+        assert_eq!(
+            reports[..4],
+            [(25, 5, 1, 0), (27, 2, 0, 1), (29, 2, 0, 0), (30, 1, 0, 0)]
+        );
         assert_eq!(reports.last(), Some(&(80, 10, 0, 0)));
     }
 }

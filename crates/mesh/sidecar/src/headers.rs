@@ -44,9 +44,13 @@ impl HeaderChanges {
 
     /// The changes with their variables filled in; none if they have no variable.
     pub fn filled(&self, head: &Parts, sender: Sender) -> Option<HeaderChanges> {
-        self.0.iter().find(|change| matches!(change, Change::Fill(..)))?;
+        self.0
+            .iter()
+            .find(|change| matches!(change, Change::Fill(..)))?;
         let fill = |change: &Change| {
-            let Change::Fill(name, parts) = change else { return Some(change.clone()) };
+            let Change::Fill(name, parts) = change else {
+                return Some(change.clone());
+            };
             let bytes = parts.iter().flat_map(|part| match part {
                 Part::Variable(variable, _) => value_of(variable, head, sender),
                 Part::Text(text) | Part::OfEnvoy(text) | Part::Unknown(text) => text.clone().into(),
@@ -89,7 +93,10 @@ fn value_of(variable: &Variable, head: &Parts, sender: Sender) -> Vec<u8> {
         Variable::HostName => return tribune_os::machine::host_name().into_bytes(),
         Variable::StartTime(format) => time_text(format, wall_ms()),
         Variable::Header(names) => {
-            return names.iter().find_map(|name| header(head, name)).unwrap_or_default();
+            return names
+                .iter()
+                .find_map(|name| header(head, name))
+                .unwrap_or_default();
         }
     }
     .into()
@@ -124,10 +131,12 @@ fn header(head: &Parts, name: &str) -> Option<Vec<u8>> {
 fn time_text(format: &str, wall_ms: u64) -> String {
     let (seconds, fraction) = (wall_ms / 1000, format!("{:03}", wall_ms % 1000));
     match format {
-        "" => {
-            GoTime::from_unix_ms(seconds * 1000).to_string().replace('Z', &format!(".{fraction}Z"))
-        }
-        format => format.replace("%s", &seconds.to_string()).replace("%3f", &fraction),
+        "" => GoTime::from_unix_ms(seconds * 1000)
+            .to_string()
+            .replace('Z', &format!(".{fraction}Z")),
+        format => format
+            .replace("%s", &seconds.to_string())
+            .replace("%3f", &fraction),
     }
 }
 
@@ -141,25 +150,37 @@ mod tests {
             client: "[::ffff:10.0.0.1]:4000".parse().unwrap(),
             local: "10.0.0.2:80".parse().unwrap(),
         };
-        let sender = Sender { addresses, origin: "203.0.113.9".parse().unwrap() };
+        let sender = Sender {
+            addresses,
+            origin: "203.0.113.9".parse().unwrap(),
+        };
         for (value, expected) in [
             ("%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%", "203.0.113.9"),
             (
                 "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS% to %DOWNSTREAM_LOCAL_PORT%",
                 "10.0.0.1:4000 to 80",
             ),
-            ("%PROTOCOL% %REQ(:PATH)% %REQ(none?X-A)%", "HTTP/1.1 /p?q sent"),
+            (
+                "%PROTOCOL% %REQ(:PATH)% %REQ(none?X-A)%",
+                "HTTP/1.1 /p?q sent",
+            ),
             ("%OTHER% 5%% a%20b", "%OTHER% 5% a%20b"),
             ("", ""),
         ] {
-            let (mut head, ()) =
-                hyper::Request::get("/p?q").header("x-a", "sent").body(()).unwrap().into_parts();
+            let (mut head, ()) = hyper::Request::get("/p?q")
+                .header("x-a", "sent")
+                .body(())
+                .unwrap()
+                .into_parts();
             let edits = HeaderEdits {
                 set: [("x-a".into(), value.into())].into(),
                 ..HeaderEdits::default()
             };
             let changes = HeaderChanges::new([&edits].into_iter());
-            changes.filled(&head, sender).unwrap_or(changes).apply(&mut head.headers);
+            changes
+                .filled(&head, sender)
+                .unwrap_or(changes)
+                .apply(&mut head.headers);
             assert_eq!(head.headers["x-a"], expected);
         }
         assert_eq!(time_text("", 86_400_050), "1970-01-02T00:00:00.050Z");

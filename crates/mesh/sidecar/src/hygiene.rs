@@ -55,8 +55,12 @@ impl Hygiene {
 
     /// For a request from another service.
     pub fn apply(&self, head: &mut Parts, caller: &HeaderValue) -> Result<(), Refusal> {
-        let refused =
-            |what| Err(Refusal::new(StatusCode::BAD_REQUEST, format!("the mesh rejects {what}")));
+        let refused = |what| {
+            Err(Refusal::new(
+                StatusCode::BAD_REQUEST,
+                format!("the mesh rejects {what}"),
+            ))
+        };
         if self.underscores != Treatment::Keep
             && remove_all(&mut head.headers, |name| name.contains('_'))
             && self.underscores == Treatment::Reject
@@ -65,8 +69,10 @@ impl Hygiene {
         }
         remove_identity(&mut head.headers);
         if self.names_caller {
-            head.headers
-                .insert(const { HeaderName::from_static(CLIENT_CERTIFICATE) }, caller.clone());
+            head.headers.insert(
+                const { HeaderName::from_static(CLIENT_CERTIFICATE) },
+                caller.clone(),
+            );
         }
         if self.escaped_slashes != Treatment::Keep
             && let Some(path) = path::with_slashes(head.uri.path())
@@ -80,7 +86,11 @@ impl Hygiene {
                 return Err(redirect_to(head));
             }
         }
-        if self.merges_slashes { self.normalize_path(head) } else { Ok(()) }
+        if self.merges_slashes {
+            self.normalize_path(head)
+        } else {
+            Ok(())
+        }
     }
 
     pub fn normalize_path(&self, head: &mut Parts) -> Result<(), Refusal> {
@@ -93,7 +103,10 @@ impl Hygiene {
 }
 
 fn location_of(head: &Parts) -> String {
-    let target = head.uri.path_and_query().map_or("", |target| target.as_str());
+    let target = head
+        .uri
+        .path_and_query()
+        .map_or("", |target| target.as_str());
     // A client would read what follows a second slash as the name of another host.
     format!("/{}", target.trim_start_matches('/'))
 }
@@ -116,7 +129,12 @@ pub(crate) fn remove_identity(headers: &mut HeaderMap) {
 
 /// False if there was none.
 fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) -> bool {
-    let names = Vec::from_iter(headers.keys().filter(|name| is_unwanted(name.as_str())).cloned());
+    let names = Vec::from_iter(
+        headers
+            .keys()
+            .filter(|name| is_unwanted(name.as_str()))
+            .cloned(),
+    );
     for name in &names {
         headers.remove(name);
     }
@@ -133,10 +151,13 @@ mod tests {
     fn cleaned(settings: serde_json::Value, path: &str) -> Option<String> {
         let http = json!({ "Incoming": { "RequestNormalization": settings } });
         let hygiene = Hygiene::new(&serde_json::from_value(http).unwrap());
-        let request =
-            hyper::Request::get(path).header("a_b", "1").header("X_Forwarded_Client_Cert", "x");
+        let request = hyper::Request::get(path)
+            .header("a_b", "1")
+            .header("X_Forwarded_Client_Cert", "x");
         let (mut head, ()) = request.body(()).unwrap().into_parts();
-        hygiene.apply(&mut head, &HeaderValue::from_static("web")).ok()?;
+        hygiene
+            .apply(&mut head, &HeaderValue::from_static("web"))
+            .ok()?;
         assert_eq!(head.headers[CLIENT_CERTIFICATE], "web");
         Some(format!("{} {}", head.uri.path(), head.headers.len()))
     }
@@ -146,11 +167,14 @@ mod tests {
         let settings = json!({ "PathWithEscapedSlashesAction": "UNESCAPE_AND_REDIRECT" });
         let http = json!({ "Incoming": { "RequestNormalization": settings } });
         let hygiene = Hygiene::new(&serde_json::from_value(http).unwrap());
-        for (sent, location) in
-            [("/a%2Fb?c=%2F", "/a/b?c=%2F"), ("/%2Fexample.org", "/example.org")]
-        {
+        for (sent, location) in [
+            ("/a%2Fb?c=%2F", "/a/b?c=%2F"),
+            ("/%2Fexample.org", "/example.org"),
+        ] {
             let (mut head, ()) = hyper::Request::get(sent).body(()).unwrap().into_parts();
-            let refusal = hygiene.apply(&mut head, &HeaderValue::from_static("web")).unwrap_err();
+            let refusal = hygiene
+                .apply(&mut head, &HeaderValue::from_static("web"))
+                .unwrap_err();
             assert_eq!(refusal.status, StatusCode::TEMPORARY_REDIRECT);
             assert_eq!(location_of(&head), location);
         }
@@ -161,10 +185,22 @@ mod tests {
         for (settings, expected) in [
             (json!({}), Some("//a%2Fb 2")),
             (json!({ "MergeSlashes": true }), Some("/a%2Fb 2")),
-            (json!({ "PathWithEscapedSlashesAction": "UNESCAPE_AND_FORWARD" }), Some("//a/b 2")),
-            (json!({ "PathWithEscapedSlashesAction": "REJECT_REQUEST" }), None),
-            (json!({ "HeadersWithUnderscoresAction": "DROP_HEADER" }), Some("//a%2Fb 1")),
-            (json!({ "HeadersWithUnderscoresAction": "REJECT_REQUEST" }), None),
+            (
+                json!({ "PathWithEscapedSlashesAction": "UNESCAPE_AND_FORWARD" }),
+                Some("//a/b 2"),
+            ),
+            (
+                json!({ "PathWithEscapedSlashesAction": "REJECT_REQUEST" }),
+                None,
+            ),
+            (
+                json!({ "HeadersWithUnderscoresAction": "DROP_HEADER" }),
+                Some("//a%2Fb 1"),
+            ),
+            (
+                json!({ "HeadersWithUnderscoresAction": "REJECT_REQUEST" }),
+                None,
+            ),
         ] {
             assert_eq!(
                 cleaned(settings.clone(), "http://db//a%2Fb").as_deref(),

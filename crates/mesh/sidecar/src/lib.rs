@@ -87,7 +87,10 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         }
     });
     let mut monitor = Monitor::new(&options.id);
-    monitor.recorder = options.traces.clone().and_then(|wanted| traces::start(wanted, &options.id));
+    monitor.recorder = options
+        .traces
+        .clone()
+        .and_then(|wanted| traces::start(wanted, &options.id));
     let mut sidecar = Sidecar {
         monitor: Arc::new(monitor),
         options,
@@ -188,8 +191,16 @@ impl Sidecar {
 
     fn take_plan(&mut self, plan: Plan) {
         let proxy = &self.options.id;
-        for why in plan.warnings.iter().filter(|why| !self.plan.warnings.contains(why)) {
-            tracing::warn!(proxy, why, "a part of the proxy's configuration is not in use");
+        for why in plan
+            .warnings
+            .iter()
+            .filter(|why| !self.plan.warnings.contains(why))
+        {
+            tracing::warn!(
+                proxy,
+                why,
+                "a part of the proxy's configuration is not in use"
+            );
         }
         let shows_files = |plan: &Plan| plan.listeners.iter().any(|of| of.role == Role::TlsIngress);
         let is_news = self.plan.version == 0 || shows_files(&self.plan);
@@ -203,11 +214,16 @@ impl Sidecar {
         if plan.access_log != self.plan.access_log {
             self.access_log = AccessLog::open(&plan.access_log, self.options.is_in_agent);
         }
-        let tracer = self.monitor.recorder.as_ref().and_then(|recorder| recorder.tracer.as_ref());
+        let tracer = self
+            .monitor
+            .recorder
+            .as_ref()
+            .and_then(|recorder| recorder.tracer.as_ref());
         if let (Some(tracer), [service]) = (tracer, &*plan.identities) {
             tracer.set_default_name(service);
         }
-        self.identities.retain(|service, _| plan.identities.contains(service));
+        self.identities
+            .retain(|service, _| plan.identities.contains(service));
         self.plan = plan;
         self.apply();
         self.report_version();
@@ -234,7 +250,10 @@ impl Sidecar {
     fn apply(&mut self) {
         if self.options.is_in_agent && self.plan.is_draining {
             // Nobody else would ever end this proxy.
-            self.plan.listeners.iter_mut().for_each(|listener| listener.is_draining = true);
+            self.plan
+                .listeners
+                .iter_mut()
+                .for_each(|listener| listener.is_draining = true);
         }
         let own = self.identities.values().next();
         if own.is_none() && self.ports.is_empty() {
@@ -243,7 +262,10 @@ impl Sidecar {
         let earlier_fault = self.fault();
         self.backends.fault = None;
         let backends = self.backends.replace(&self.plan, own, &self.monitor);
-        self.monitor.show(self.backends.all.clone(), self.identities.values().cloned().collect());
+        self.monitor.show(
+            self.backends.all.clone(),
+            self.identities.values().cloned().collect(),
+        );
         let mut earlier = std::mem::take(&mut self.ports);
         earlier.retain(|port| !port.has_drained());
         for planned in &self.plan.listeners {
@@ -251,7 +273,11 @@ impl Sidecar {
             let (public, log) = (self.options.public_tls.as_ref(), self.access_log.clone());
             let sites = Sites::new(planned, http, &self.identities, public, &backends, log);
             if let Some(why) = &sites.fault {
-                self.monitor.warn("cannot use a route: change its match", &planned.address, why);
+                self.monitor.warn(
+                    "cannot use a route: change its match",
+                    &planned.address,
+                    why,
+                );
                 self.backends.fault.get_or_insert_with(|| why.clone());
             }
             let sites = Arc::new(sites);
@@ -283,8 +309,18 @@ impl Sidecar {
     }
 
     fn open_ports(&mut self) {
-        let closed = self.ports.iter_mut().filter(|port| port.proxy.is_none() && !port.is_draining);
-        for Port { address, listener, proxy, fault, .. } in closed {
+        let closed = self
+            .ports
+            .iter_mut()
+            .filter(|port| port.proxy.is_none() && !port.is_draining);
+        for Port {
+            address,
+            listener,
+            proxy,
+            fault,
+            ..
+        } in closed
+        {
             let start =
                 |socket| Proxy::start(rules(&self.plan, listener), &socket, self.options.threads);
             let socket = match address.parse() {
@@ -301,11 +337,14 @@ impl Sidecar {
                         role = listener.purpose(),
                         "the proxy is listening"
                     );
-                    let _ = self.reports.try_send(Report::Listening(self.options.id.clone()));
+                    let _ = self
+                        .reports
+                        .try_send(Report::Listening(self.options.id.clone()));
                 }
                 Err(error) => {
                     let why = &error.to_string();
-                    self.monitor.warn("cannot listen: the proxy will retry", address, why);
+                    self.monitor
+                        .warn("cannot listen: the proxy will retry", address, why);
                     let purpose = listener.purpose();
                     *fault = Some(format!("{NOTE_CANNOT_LISTEN} {address} ({purpose}): {why}"));
                 }
@@ -316,14 +355,17 @@ impl Sidecar {
     /// Why a part of the plan does not work, if any.
     fn fault(&self) -> Option<String> {
         let mut wanted = self.ports.iter().filter(|port| !port.is_draining);
-        wanted.find_map(|port| port.fault.clone()).or_else(|| self.backends.fault.clone())
+        wanted
+            .find_map(|port| port.fault.clone())
+            .or_else(|| self.backends.fault.clone())
     }
 
     /// Gives up the last one, if the agent has not taken that yet.
     fn give_sign_of_life(&mut self) {
         if !self.options.is_in_agent && self.plan.version != 0 {
             self.sign_of_life = JoinSet::new();
-            self.sign_of_life.spawn((self.reporter)(Report::Alive(self.plan.version)));
+            self.sign_of_life
+                .spawn((self.reporter)(Report::Alive(self.plan.version)));
         }
     }
 

@@ -66,21 +66,29 @@ impl Handshake<'_> {
             };
             warn_of_end(&peer_chain, why);
         };
-        Lifetime { retirement: Box::pin(retirement), end: Box::pin(end) }
+        Lifetime {
+            retirement: Box::pin(retirement),
+            end: Box::pin(end),
+        }
     }
 }
 
 /// The lifetime of a connection whose certificates are no longer known. It ends at once, so it
 /// needs no retirement.
 pub(crate) fn already_over() -> Lifetime {
-    Lifetime { retirement: Box::pin(pending()), end: Box::pin(async {}) }
+    Lifetime {
+        retirement: Box::pin(pending()),
+        end: Box::pin(async {}),
+    }
 }
 
 /// A certificate is valid up to the end of its last second. One that cannot be read has expired.
 ///
 /// Source: RFC 5280, section 4.1.2.5.
 fn expiry_ms(certificate: &CertificateDer<'_>) -> u64 {
-    let Some(info) = CertificateInfo::parse(certificate) else { return 0 };
+    let Some(info) = CertificateInfo::parse(certificate) else {
+        return 0;
+    };
     u64::try_from(info.not_after_s).map_or(0, |last_second| (last_second + 1) * 1000)
 }
 
@@ -91,8 +99,12 @@ async fn renewal(mut own: watch::Receiver<Option<Arc<CertifiedKey>>>) {
 }
 
 async fn loss_of_trust(trust: Option<PeerTrust>, peer_chain: &[CertificateDer<'static>]) {
-    let Some(PeerTrust { mut roots, role }) = trust else { return pending().await };
-    let Some((leaf, others)) = peer_chain.split_first() else { return };
+    let Some(PeerTrust { mut roots, role }) = trust else {
+        return pending().await;
+    };
+    let Some((leaf, others)) = peer_chain.split_first() else {
+        return;
+    };
     while roots.changed().await.is_ok() {
         if chain::verify(leaf, others, &roots.borrow(), role, UnixTime::now()).is_err() {
             return;
@@ -107,9 +119,15 @@ fn warn_of_end(peer_chain: &[CertificateDer<'_>], why: &str) {
     if LAST_INTERVAL.swap(interval, Relaxed) == interval {
         return;
     }
-    let info = peer_chain.first().and_then(|leaf| CertificateInfo::parse(leaf));
+    let info = peer_chain
+        .first()
+        .and_then(|leaf| CertificateInfo::parse(leaf));
     let peer = info.map(|info| info.uris.into_iter().next().unwrap_or(info.subject));
-    tracing::warn!(peer, why, "closed a connection: its client has to connect again");
+    tracing::warn!(
+        peer,
+        why,
+        "closed a connection: its client has to connect again"
+    );
 }
 
 #[cfg(test)]
@@ -130,14 +148,17 @@ mod tests {
 
     /// The lifetime of a connection from a caller, at a proxy with this identity.
     fn accepted(own: &Identity, peer_chain: &[CertificateDer<'static>]) -> Lifetime {
-        own.handshake(peer_chain, Role::Client).lifetime(START_S * 1000)
+        own.handshake(peer_chain, Role::Client)
+            .lifetime(START_S * 1000)
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_retired_halfway_to_the_first_expiry_and_ends_at_it() {
         let ca = TestCa::new();
         for (own_hours, peer_hours) in [(10, 20), (20, 10)] {
-            let own = Identity::renew(None, &ca.sign("db", in_hours(own_hours))).unwrap().unwrap();
+            let own = Identity::renew(None, &ca.sign("db", in_hours(own_hours)))
+                .unwrap()
+                .unwrap();
             let lifetime = accepted(&own, &chain_of(&ca.sign("web", in_hours(peer_hours))));
             let began = Instant::now();
             lifetime.retirement.await;
@@ -169,7 +190,9 @@ mod tests {
     async fn a_connection_ends_when_the_root_of_its_peer_is_removed() {
         let old = TestCa::new();
         let new = TestCa::new();
-        let own = Identity::renew(None, &old.sign("db", in_hours(10))).unwrap().unwrap();
+        let own = Identity::renew(None, &old.sign("db", in_hours(10)))
+            .unwrap()
+            .unwrap();
         let mut lifetime = accepted(&own, &chain_of(&old.sign("web", in_hours(10))));
         let began = Instant::now();
 

@@ -77,7 +77,12 @@ impl Sites {
         backends: &[Option<Arc<Planned>>],
         access_log: Option<Arc<AccessLog>>,
     ) -> Sites {
-        let plan::Listener { role, connections_max, needs_tls13, .. } = *planned;
+        let plan::Listener {
+            role,
+            connections_max,
+            needs_tls13,
+            ..
+        } = *planned;
         let is_mutual = role == Role::Inbound;
         let open = [Rule::for_all("", true)];
         let mut fault = None;
@@ -107,12 +112,24 @@ impl Sites {
             })
         };
         let all = planned.sites.iter().map(site).collect();
-        let routes = planned.sites.iter().filter(|_| is_mutual).flat_map(|site| &site.routes);
-        let application = (routes.flat_map(|route| &route.splits).flat_map(|split| &split.targets))
-            .filter_map(|position| Some(&backends.get(*position)?.as_ref()?.target.source))
-            .find(|source| source.kind == SourceKind::Address)
-            .map(|source| source.name.clone());
-        Sites { role, connections_max, application, all, fault }
+        let routes = planned
+            .sites
+            .iter()
+            .filter(|_| is_mutual)
+            .flat_map(|site| &site.routes);
+        let application = (routes
+            .flat_map(|route| &route.splits)
+            .flat_map(|split| &split.targets))
+        .filter_map(|position| Some(&backends.get(*position)?.as_ref()?.target.source))
+        .find(|source| source.kind == SourceKind::Address)
+        .map(|source| source.name.clone());
+        Sites {
+            role,
+            connections_max,
+            application,
+            all,
+            fault,
+        }
     }
 
     /// A caller that names nothing reaches the only service there is.
@@ -207,7 +224,8 @@ impl Router for Listener {
         let sites = self.sites.borrow().clone();
         let ip = addresses.client.ip().to_canonical();
         let refuse = |why: &str| {
-            self.monitor.warn("refused a connection", &ip.to_string(), why);
+            self.monitor
+                .warn("refused a connection", &ip.to_string(), why);
             None
         };
         let tls = match tls {
@@ -227,18 +245,31 @@ impl Router for Listener {
         if sites.role == Role::ExposedCheck && UdpSocket::bind((ip, 0)).is_err() {
             return refuse("the path of a check is open only to this machine");
         }
-        let site = sites.find(tls.and_then(ServerConnection::server_name).unwrap_or_default())?;
+        let site = sites.find(
+            tls.and_then(ServerConnection::server_name)
+                .unwrap_or_default(),
+        )?;
         if (1..Arc::strong_count(&self.connections) as u64).contains(&sites.connections_max) {
             if let Some(caller) = caller.filter(|_| !site.is_http) {
                 self.count_at_limit(site, &caller.service);
             }
             return refuse("the service has reached MaxInboundConnections");
         }
-        let (role, peer) = (sites.role, Peer { addresses, identity: caller });
+        let (role, peer) = (
+            sites.role,
+            Peer {
+                addresses,
+                identity: caller,
+            },
+        );
         let connect = |peer| Rc::new(Connection::new(&self, role, site, peer));
         Some(match &self.monitor.recorder {
             Some(recorder) if site.is_http && is_traced(role) => Rc::new(TracedSession {
-                caller: peer.identity.as_ref().map(|id| id.service.clone()).unwrap_or_default(),
+                caller: peer
+                    .identity
+                    .as_ref()
+                    .map(|id| id.service.clone())
+                    .unwrap_or_default(),
                 inner: connect(peer),
                 recorder: recorder.clone(),
                 role,
@@ -255,7 +286,9 @@ impl Router for Listener {
         let sites = self.sites.borrow();
         let site = sites.find(tls.server_name().unwrap_or_default());
         Some(match site.and_then(|site| site.identity.as_ref()) {
-            Some(own) => own.handshake(peer_chain, chain::Role::Client).lifetime(wall_ms()),
+            Some(own) => own
+                .handshake(peer_chain, chain::Role::Client)
+                .lifetime(wall_ms()),
             None => lifetime::already_over(),
         })
     }
@@ -268,16 +301,41 @@ mod tests {
     use super::*;
 
     fn sites(routes: Vec<plan::Route>) -> Sites {
-        let sites = vec![plan::Site { routes, ..plan::Site::default() }];
-        let planned = plan::Listener { sites, ..plan::Listener::default() };
-        Sites::new(&planned, &MeshHttp::default(), &SortedMap::new(), None, &[], None)
+        let sites = vec![plan::Site {
+            routes,
+            ..plan::Site::default()
+        }];
+        let planned = plan::Listener {
+            sites,
+            ..plan::Listener::default()
+        };
+        Sites::new(
+            &planned,
+            &MeshHttp::default(),
+            &SortedMap::new(),
+            None,
+            &[],
+            None,
+        )
     }
 
     #[test]
     fn a_route_that_cannot_be_compiled_is_a_fault() {
-        let condition = HttpMatch { path_regex: "(".into(), ..HttpMatch::default() };
-        let route = plan::Route { condition, service: "db".into(), ..plan::Route::default() };
-        assert!(sites(vec![route]).fault.unwrap().starts_with(r#"a route of "db" is left out"#));
+        let condition = HttpMatch {
+            path_regex: "(".into(),
+            ..HttpMatch::default()
+        };
+        let route = plan::Route {
+            condition,
+            service: "db".into(),
+            ..plan::Route::default()
+        };
+        assert!(
+            sites(vec![route])
+                .fault
+                .unwrap()
+                .starts_with(r#"a route of "db" is left out"#)
+        );
         assert_eq!(sites(vec![plan::Route::default()]).fault, None);
     }
 
@@ -285,7 +343,10 @@ mod tests {
     async fn many_probes_cause_one_connection_to_the_application() {
         let application = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = application.local_addr().unwrap().to_string();
-        let sites = Sites { application: Some(address), ..sites(Vec::new()) };
+        let sites = Sites {
+            application: Some(address),
+            ..sites(Vec::new())
+        };
         let listener = Listener::new(sites.into(), Monitor::new("db-proxy").into());
         for _ in 0..10 {
             assert!(listener.precondition(APPLICATION_PROBE).unwrap().await);

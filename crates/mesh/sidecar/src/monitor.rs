@@ -61,7 +61,11 @@ struct Callee {
 
 impl Monitor {
     pub fn new(proxy: &str) -> Monitor {
-        Monitor { proxy: proxy.to_owned(), recorder: None, state: Mutex::default() }
+        Monitor {
+            proxy: proxy.to_owned(),
+            recorder: None,
+            state: Mutex::default(),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -95,7 +99,11 @@ impl Monitor {
         drop(state);
         if !has_room {
             let why = format!("it counts at most {PAIRS_MAX} pairs of services");
-            self.warn("the proxy cannot tell further callers apart", destination, &why);
+            self.warn(
+                "the proxy cannot tell further callers apart",
+                destination,
+                &why,
+            );
         }
         counters.unwrap_or_default()
     }
@@ -110,13 +118,22 @@ impl Monitor {
         let calls = Outgoing::default();
         let counters = calls.counters.clone();
         let (source, datacenter) = (source.to_owned(), datacenter.to_lowercase());
-        self.state().callees.push(Callee { source, expected, datacenter, calls });
+        self.state().callees.push(Callee {
+            source,
+            expected,
+            datacenter,
+            calls,
+        });
         counters
     }
 
     fn is_news(&self, what: &str, details: &[&str]) -> bool {
         let warned = &mut self.state().warned;
-        warned.iter().filter(|known| known.starts_with(what)).count() < WARNINGS_MAX
+        warned
+            .iter()
+            .filter(|known| known.starts_with(what))
+            .count()
+            < WARNINGS_MAX
             && warned.insert(format!("{what}{details:?}"))
     }
 
@@ -127,7 +144,10 @@ impl Monitor {
     }
 
     pub fn denied(&self, what: &str, call: Call<'_>, intention: &str) {
-        let Call { source, destination } = call;
+        let Call {
+            source,
+            destination,
+        } = call;
         if self.is_news(what, &[source, destination, intention]) {
             tracing::warn!(source, destination, intention, "{what}");
         }
@@ -138,18 +158,38 @@ impl Monitor {
         let state = &mut *self.state();
         state.seconds += 1;
         let mut by_service = SortedMap::<String, CallReport>::new();
-        for (key, pair) in state.pairs.iter_mut().filter(|(key, _)| !key.source.is_empty()) {
+        for (key, pair) in state
+            .pairs
+            .iter_mut()
+            .filter(|(key, _)| !key.source.is_empty())
+        {
             if let Some(calls) = pair.report(state.seconds, &key.source) {
-                by_service.entry(key.destination.clone()).or_default().received.push(calls);
+                by_service
+                    .entry(key.destination.clone())
+                    .or_default()
+                    .received
+                    .push(calls);
             }
         }
-        for Callee { source, expected, datacenter, calls } in &mut state.callees {
-            let Some(calls) = calls.report(state.seconds) else { continue };
+        for Callee {
+            source,
+            expected,
+            datacenter,
+            calls,
+        } in &mut state.callees
+        {
+            let Some(calls) = calls.report(state.seconds) else {
+                continue;
+            };
             let destination = expected.service.borrow().clone();
             // The id of a prepared query that has never been answered lets anybody run it.
             if !is_uuid(&destination) {
                 let sent = &mut by_service.entry(source.clone()).or_default().sent;
-                sent.push(SentCalls { destination, datacenter: datacenter.clone(), ..calls });
+                sent.push(SentCalls {
+                    destination,
+                    datacenter: datacenter.clone(),
+                    ..calls
+                });
             }
         }
         state.callees.retain(|callee| !callee.calls.has_ended());
@@ -157,9 +197,14 @@ impl Monitor {
             state.warned.clear();
         }
         if state.seconds.is_multiple_of(REMINDER_S) {
-            state.identities.iter().for_each(|identity| warn_of_expiry(identity));
+            state
+                .identities
+                .iter()
+                .for_each(|identity| warn_of_expiry(identity));
         }
-        let named = by_service.into_iter().map(|(service, calls)| CallReport { service, ..calls });
+        let named = by_service
+            .into_iter()
+            .map(|(service, calls)| CallReport { service, ..calls });
         named.flat_map(reports).collect()
     }
 
@@ -167,9 +212,20 @@ impl Monitor {
     pub fn metrics(&self) -> String {
         let state = self.state();
         let mut metrics = Metrics::default();
-        for (PairKey { listener, destination, source }, pair) in &state.pairs {
-            let labels =
-                [("listener", *listener), ("source", source), ("destination", destination)];
+        for (
+            PairKey {
+                listener,
+                destination,
+                source,
+            },
+            pair,
+        ) in &state.pairs
+        {
+            let labels = [
+                ("listener", *listener),
+                ("source", source),
+                ("destination", destination),
+            ];
             let counts = pair.counters.read();
             metrics.add("requests_total", &labels, counts.requests);
             metrics.add("errors_total", &labels, counts.errors);
@@ -177,15 +233,19 @@ impl Monitor {
         }
         for planned in &state.backends {
             for instance in planned.backend.status() {
-                let labels =
-                    [("service", &*planned.target.source.name), ("address", &instance.address)];
+                let labels = [
+                    ("service", &*planned.target.source.name),
+                    ("address", &instance.address),
+                ];
                 metrics.add("instance_requests_total", &labels, instance.requests);
                 metrics.add("instance_errors_total", &labels, instance.errors);
                 metrics.add("instance_open_requests", &labels, instance.open.into());
             }
         }
         for identity in &state.identities {
-            let end_s = identity.info().map_or(0, |info| info.not_after_s.unsigned_abs());
+            let end_s = identity
+                .info()
+                .map_or(0, |info| info.not_after_s.unsigned_abs());
             metrics.add(
                 "certificate_expiry_timestamp_seconds",
                 &[("service", &identity.service)],
@@ -207,8 +267,14 @@ fn reports(mut rest: CallReport) -> Vec<Report> {
     while !rest.received.is_empty() || !rest.sent.is_empty() {
         parts.push(Report::Traffic(Box::new(CallReport {
             service: rest.service.clone(),
-            received: rest.received.drain(..rest.received.len().min(REPORTED_PAIRS_MAX)).collect(),
-            sent: rest.sent.drain(..rest.sent.len().min(REPORTED_PAIRS_MAX)).collect(),
+            received: rest
+                .received
+                .drain(..rest.received.len().min(REPORTED_PAIRS_MAX))
+                .collect(),
+            sent: rest
+                .sent
+                .drain(..rest.sent.len().min(REPORTED_PAIRS_MAX))
+                .collect(),
         })));
     }
     parts
@@ -233,17 +299,30 @@ struct Metrics(SortedMap<&'static str, SortedMap<String, u64>>);
 
 impl Metrics {
     fn add(&mut self, name: &'static str, labels: &[(&str, &str)], value: u64) {
-        let escaped =
-            |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-        let labels = labels.iter().map(|(label, text)| format!("{label}=\"{}\"", escaped(text)));
-        *self.0.entry(name).or_default().entry(Vec::from_iter(labels).join(",")).or_default() +=
-            value;
+        let escaped = |text: &str| {
+            text.replace('\\', r"\\")
+                .replace('"', "\\\"")
+                .replace('\n', r"\n")
+        };
+        let labels = labels
+            .iter()
+            .map(|(label, text)| format!("{label}=\"{}\"", escaped(text)));
+        *self
+            .0
+            .entry(name)
+            .or_default()
+            .entry(Vec::from_iter(labels).join(","))
+            .or_default() += value;
     }
 
     fn to_text(&self) -> String {
         let mut lines = Vec::new();
         for (name, series) in &self.0 {
-            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+            let kind = if name.ends_with("_total") {
+                "counter"
+            } else {
+                "gauge"
+            };
             lines.push(format!("# TYPE tribune_proxy_{name} {kind}"));
             for (labels, value) in series {
                 lines.push(format!("tribune_proxy_{name}{{{labels}}} {value}"));
@@ -265,7 +344,9 @@ mod tests {
         for second in 1..=PERIOD_S {
             counters.add_request(true);
             for report in monitor.tick() {
-                let Report::Calls(_, sources) = report else { panic!() };
+                let Report::Calls(_, sources) = report else {
+                    panic!()
+                };
                 reported.push((second, sources[0].1.requests));
             }
         }
@@ -277,20 +358,32 @@ mod tests {
         let monitor = Monitor::new("web-proxy");
         for name in ["db", "8f246b77-f3e1-ff88-5b48-8ec93abf3e05"] {
             let service = tokio::sync::watch::Sender::new(name.to_owned());
-            let expected = Arc::new(Expected { service, datacenter: String::new() });
+            let expected = Arc::new(Expected {
+                service,
+                datacenter: String::new(),
+            });
             let cause = tribune_state::connect::FailureCause::NoInstance;
-            monitor.sent_counters("web", expected, "dc1").add_failure(cause);
+            monitor
+                .sent_counters("web", expected, "dc1")
+                .add_failure(cause);
         }
-        let [Report::Traffic(report)] = &*monitor.tick() else { panic!() };
+        let [Report::Traffic(report)] = &*monitor.tick() else {
+            panic!()
+        };
         let [sent] = &*report.sent else { panic!() };
-        assert_eq!((&*report.service, &*sent.destination, sent.unreached), ("web", "db", 1));
+        assert_eq!(
+            (&*report.service, &*sent.destination, sent.unreached),
+            ("web", "db", 1)
+        );
         assert!(monitor.state().callees.is_empty());
     }
 
     #[test]
     fn a_name_stays_within_its_label() {
         let monitor = Monitor::new("db-proxy");
-        monitor.counters(Role::Inbound, "db", "a\"\n\\").add_request(false);
+        monitor
+            .counters(Role::Inbound, "db", "a\"\n\\")
+            .add_request(false);
         let line =
             r#"tribune_proxy_denied_total{listener="inbound",source="a\"\n\\",destination="db"} 1"#;
         assert!(monitor.metrics().lines().any(|shown| shown == line));
@@ -300,9 +393,16 @@ mod tests {
     fn callers_beyond_the_limit_are_reported_under_a_wildcard() {
         let monitor = Monitor::new("db-proxy");
         for number in 0..PAIRS_MAX + 2 {
-            monitor.counters(Role::Inbound, "db", &number.to_string()).add_request(true);
+            monitor
+                .counters(Role::Inbound, "db", &number.to_string())
+                .add_request(true);
         }
-        let [Report::Calls(_, sources)] = &*monitor.tick() else { panic!() };
-        assert_eq!((sources.len(), &*sources[0].0, sources[0].1.requests), (PAIRS_MAX + 1, "*", 2));
+        let [Report::Calls(_, sources)] = &*monitor.tick() else {
+            panic!()
+        };
+        assert_eq!(
+            (sources.len(), &*sources[0].0, sources[0].1.requests),
+            (PAIRS_MAX + 1, "*", 2)
+        );
     }
 }

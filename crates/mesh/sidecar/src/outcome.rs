@@ -29,7 +29,11 @@ pub(crate) struct CallOutcome {
 
 impl CallOutcome {
     pub fn new(sent: Option<Arc<SentCounters>>, is_for_application: bool) -> CallOutcome {
-        CallOutcome { sent: sent.into(), is_for_application, ..CallOutcome::default() }
+        CallOutcome {
+            sent: sent.into(),
+            is_for_application,
+            ..CallOutcome::default()
+        }
     }
 
     /// The target has given no response, or only the start of one.
@@ -128,7 +132,10 @@ mod tests {
             })
         };
         assert_eq!([PATIENCE_MIN / 2, PATIENCE_MIN].map(gives_up_after), [0, 1]);
-        assert_eq!(unanswered(|outcome, all| outcome.fail(all, Failure::Broken, true)), 1);
+        assert_eq!(
+            unanswered(|outcome, all| outcome.fail(all, Failure::Broken, true)),
+            1
+        );
         let broken_error = unanswered(|outcome, all| {
             outcome.count_error(all);
             outcome.fail(all, Failure::Broken, true);
@@ -153,6 +160,9 @@ mod tests {
     fn only_the_codes_of_servers_are_grpc_errors() {
         let is_error =
             |code: &u16| has_grpc_error(&[(GRPC_STATUS, (*code).into())].into_iter().collect());
-        assert_eq!(Vec::from_iter((0..=16).filter(is_error)), [2, 4, 13, 14, 15]);
+        assert_eq!(
+            Vec::from_iter((0..=16).filter(is_error)),
+            [2, 4, 13, 14, 15]
+        );
     }
 }

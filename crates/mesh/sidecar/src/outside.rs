@@ -41,22 +41,29 @@ pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
         key_file: path(&target.files.key),
         ..TlsFiles::default()
     };
-    let Some(ca_file) = &files.ca_file else { return Ok(None) };
+    let Some(ca_file) = &files.ca_file else {
+        return Ok(None);
+    };
     let (mut config, _) = Credentials::load(&files)?.client_config(true);
     let trusted: Vec<CertificateDer<'static>> =
-        CertificateDer::pem_slice_iter(&tls::read(ca_file)?).flatten().collect();
+        CertificateDer::pem_slice_iter(&tls::read(ca_file)?)
+            .flatten()
+            .collect();
     // The file may be half written.
     if trusted.is_empty() {
         return Err(FilesError::NoRoots(ca_file.clone()));
     }
     if target.server_name.is_empty() {
-        config.dangerous().set_certificate_verifier(verifier_without_sni(trusted));
+        config
+            .dangerous()
+            .set_certificate_verifier(verifier_without_sni(trusted));
     }
     config.resumption = Resumption::disabled();
 
     let own = OwnCertificate::default();
     if let Some(identity) = tls::identity(&files)? {
-        own.0.send_replace(Some(Arc::new(tls::certified(&identity)?)));
+        own.0
+            .send_replace(Some(Arc::new(tls::certified(&identity)?)));
     }
     let lifetimes: LifetimeSource = Arc::new(move |peer_chain| lifetime(&own, peer_chain));
     Ok(Some(TargetTls { config, lifetimes }))
@@ -65,11 +72,20 @@ pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
 /// The lifetime of a connection whose handshake has just ended. If the gateway's certificate has
 /// expired and the instance has let it in anyway, that certificate must not limit the connection.
 fn lifetime(own: &OwnCertificate, peer_chain: &[CertificateDer<'static>]) -> Lifetime {
-    let own_leaf = own.0.borrow().as_ref().and_then(|key| key.cert.first().cloned());
+    let own_leaf = own
+        .0
+        .borrow()
+        .as_ref()
+        .and_then(|key| key.cert.first().cloned());
     let is_own_valid = own_leaf.is_some_and(|leaf| is_valid_at(&leaf, UnixTime::now()));
     let no_certificate = OwnCertificate::default();
     let relied_on = if is_own_valid { own } else { &no_certificate };
-    Handshake { own: relied_on, peer_chain, trust: None }.lifetime(wall_ms())
+    Handshake {
+        own: relied_on,
+        peer_chain,
+        trust: None,
+    }
+    .lifetime(wall_ms())
 }
 
 /// Accepts a certificate that one of these has issued, or that is one of them.
@@ -77,7 +93,9 @@ fn verifier_without_sni(trusted: Vec<CertificateDer<'static>>) -> Arc<CheckVerif
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
     CheckVerifier::with_host_names(Box::new(move |leaf, others, now| {
-        let is_listed = trusted.iter().any(|listed| listed.as_ref() == leaf.as_ref());
+        let is_listed = trusted
+            .iter()
+            .any(|listed| listed.as_ref() == leaf.as_ref());
         if is_listed && is_valid_at(leaf, now) {
             return Ok(());
         }
@@ -86,7 +104,9 @@ fn verifier_without_sni(trusted: Vec<CertificateDer<'static>>) -> Arc<CheckVerif
 }
 
 fn is_valid_at(certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-    let Some(info) = CertificateInfo::parse(certificate) else { return false };
+    let Some(info) = CertificateInfo::parse(certificate) else {
+        return false;
+    };
     (info.not_before_s..=info.not_after_s).contains(&now.as_secs().cast_signed())
 }
 
@@ -121,7 +141,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let ca_file = directory.path().join("ca.pem");
         std::fs::write(&ca_file, ca_pem).unwrap();
-        let mut target = Target { server_name: sni.to_owned(), ..Target::default() };
+        let mut target = Target {
+            server_name: sni.to_owned(),
+            ..Target::default()
+        };
         target.files.ca = Some(ca_file.display().to_string());
         let connector = TlsConnector::from(Arc::new(load(&target).unwrap().unwrap().config));
 
@@ -150,7 +173,10 @@ mod tests {
     async fn without_sni_an_instance_with_a_host_name_needs_a_certificate_for_it() {
         let ca = TestCa::new();
         let without_names = ca.sign("db", FUTURE_S);
-        assert_eq!(connect_to("db.example", &ca.pem(), "", &without_names).await, None);
+        assert_eq!(
+            connect_to("db.example", &ca.pem(), "", &without_names).await,
+            None
+        );
     }
 
     #[tokio::test]

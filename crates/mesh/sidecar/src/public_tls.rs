@@ -24,7 +24,10 @@ impl PublicTls {
     /// # Errors
     /// If the system gives no random bytes.
     pub fn new(store: Arc<CertificateStore>) -> Result<PublicTls, rustls::Error> {
-        Ok(PublicTls { store, resumption: Resumption::new()? })
+        Ok(PublicTls {
+            store,
+            resumption: Resumption::new()?,
+        })
     }
 
     /// Only for a listener that does not verify its clients.
@@ -37,7 +40,9 @@ impl PublicTls {
 
 impl ResolvesServerCert for FilesFirst {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.store.named(&hello).or_else(|| self.of_mesh.resolve(hello))
+        self.store
+            .named(&hello)
+            .or_else(|| self.of_mesh.resolve(hello))
     }
 }
 
@@ -65,7 +70,10 @@ mod tests {
         let pem = public.cert.pem() + &public.signing_key.serialize_pem();
         std::fs::write(directory.path().join("shop.pem"), pem).unwrap();
         let store = Arc::<CertificateStore>::default();
-        let files = Files { pairs: Vec::new(), directory: Some(directory.path().into()) };
+        let files = Files {
+            pairs: Vec::new(),
+            directory: Some(directory.path().into()),
+        };
         store.use_files(files.load().unwrap());
         let public_tls = PublicTls::new(store).unwrap();
         let certificate = Certificate {
@@ -82,8 +90,11 @@ mod tests {
             (Role::TlsIngress, "shop.ingress.consul", &of_mesh),
             (Role::Inbound, "shop.example.org", &of_mesh),
         ] {
-            let planned =
-                plan::Listener { role, sites: vec![Default::default()], ..Default::default() };
+            let planned = plan::Listener {
+                role,
+                sites: vec![Default::default()],
+                ..Default::default()
+            };
             let http = Default::default();
             let sites = Sites::new(&planned, &http, &identities, Some(&public_tls), &[], None);
             let server = Listener::new(sites.into(), Monitor::new("edge").into()).tls(name);

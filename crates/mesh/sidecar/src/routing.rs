@@ -56,17 +56,28 @@ impl Route {
         route: &plan::Route,
         backends: &[Option<Arc<Planned>>],
     ) -> Result<Route, UnusableRoute> {
-        let condition = RequestMatch::new(&route.condition.condition())
-            .map_err(|why| UnusableRoute { service: route.service.clone(), why })?;
+        let condition =
+            RequestMatch::new(&route.condition.condition()).map_err(|why| UnusableRoute {
+                service: route.service.clone(),
+                why,
+            })?;
         let split = |split: &plan::Split| Split {
             weight: split.weight,
-            targets: split.targets.iter().filter_map(|at| backends.get(*at)?.clone()).collect(),
+            targets: split
+                .targets
+                .iter()
+                .filter_map(|at| backends.get(*at)?.clone())
+                .collect(),
             request_headers: HeaderChanges::new(split.headers.iter().map(|rules| &rules.request)),
             response_headers: HeaderChanges::new(split.headers.iter().map(|rules| &rules.response))
                 .into(),
         };
         let retries = RetryPolicy {
-            count: route.retries.clamp(1, plan::RETRIES_MAX).try_into().unwrap_or(1),
+            count: route
+                .retries
+                .clamp(1, plan::RETRIES_MAX)
+                .try_into()
+                .unwrap_or(1),
             statuses: route.retry_statuses.clone(),
             on_reset: route.retry_statuses.contains(&plan::RETRY_ON_RESET),
         };
@@ -81,8 +92,12 @@ impl Route {
     }
 
     fn matches(&self, head: &Parts, path: &str) -> bool {
-        let sent =
-            || head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+        let sent = || {
+            head.headers
+                .get(HOST)
+                .and_then(|host| host.to_str().ok())
+                .unwrap_or_default()
+        };
         (self.host.is_empty() || host::matches(&self.host, sent()))
             && with_request(head, |request| {
                 self.condition.matches(&Request { path, ..*request }, false)
@@ -90,7 +105,9 @@ impl Route {
     }
 
     fn split(&self) -> Option<&Split> {
-        self.splits.get(by_weight(random(), || self.splits.iter().map(|split| split.weight))?)
+        self.splits.get(by_weight(random(), || {
+            self.splits.iter().map(|split| split.weight)
+        })?)
     }
 }
 
@@ -108,8 +125,10 @@ pub(crate) fn choose<'a>(
     head: Option<&mut Parts>,
     sender: Sender,
 ) -> Result<Chosen<'a>, Refusal> {
-    let matches =
-        |route: &&Route| head.as_deref().is_none_or(|head| route.matches(head, head.uri.path()));
+    let matches = |route: &&Route| {
+        head.as_deref()
+            .is_none_or(|head| route.matches(head, head.uri.path()))
+    };
     let route = routes.iter().find(matches).ok_or_else(|| {
         Refusal::new(StatusCode::NOT_FOUND, "no route matches this host and path")
     })?;
@@ -125,7 +144,10 @@ pub(crate) fn choose<'a>(
     let split = route.split().ok_or_else(unusable)?;
     let planned = match &*split.targets {
         [only] => only,
-        all => all.iter().min_by_key(|target| target.backend.rank()).ok_or_else(unusable)?,
+        all => all
+            .iter()
+            .min_by_key(|target| target.backend.rank())
+            .ok_or_else(unusable)?,
     };
     let mut key = 0;
     let mut response_headers = split.response_headers.clone();
@@ -138,13 +160,25 @@ pub(crate) fn choose<'a>(
             response_headers = filled.into();
         }
         let filled = split.request_headers.filled(head, sender);
-        filled.as_ref().unwrap_or(&split.request_headers).apply(&mut head.headers);
+        filled
+            .as_ref()
+            .unwrap_or(&split.request_headers)
+            .apply(&mut head.headers);
         if !route.prefix_rewrite.is_empty() {
-            let rest = head.uri.path().get(route.condition.prefix_bytes()..).unwrap_or_default();
+            let rest = head
+                .uri
+                .path()
+                .get(route.condition.prefix_bytes()..)
+                .unwrap_or_default();
             set_path(head, format!("{}{rest}", route.prefix_rewrite))?;
         }
     }
-    Ok(Chosen { planned, key, retries: route.retries.clone(), response_headers })
+    Ok(Chosen {
+        planned,
+        key,
+        retries: route.retries.clone(),
+        response_headers,
+    })
 }
 
 /// A request without any of the fields goes to any instance.
@@ -158,7 +192,9 @@ fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u
             Some(HashField::Cookie) => cookie(request, name),
             None => Some(client.to_string()),
         };
-        key = value.map(|value| hash_of(value.as_bytes(), key.unwrap_or(0))).or(key);
+        key = value
+            .map(|value| hash_of(value.as_bytes(), key.unwrap_or(0)))
+            .or(key);
         if key.is_some() && policy.terminal {
             break;
         }
@@ -170,7 +206,14 @@ fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u
 fn cookie(request: &Request<'_>, name: &str) -> Option<String> {
     let headers = (request.header)("cookie");
     let mut pairs = headers.iter().flat_map(|header| header.split(';'));
-    pairs.find_map(|pair| Some(pair.trim().strip_prefix(name)?.strip_prefix('=')?.to_owned()))
+    pairs.find_map(|pair| {
+        Some(
+            pair.trim()
+                .strip_prefix(name)?
+                .strip_prefix('=')?
+                .to_owned(),
+        )
+    })
 }
 
 pub(crate) fn with_request<T>(head: &Parts, decide: impl FnOnce(&Request<'_>) -> T) -> T {
@@ -208,13 +251,23 @@ mod tests {
             let add = |request: hyper::http::request::Builder, (name, value): &(&str, &str)| {
                 request.header(*name, *value)
             };
-            let (head, ()) =
-                headers.iter().fold(hyper::Request::get("/"), add).body(()).unwrap().into_parts();
+            let (head, ()) = headers
+                .iter()
+                .fold(hyper::Request::get("/"), add)
+                .body(())
+                .unwrap()
+                .into_parts();
             with_request(&head, |request| hash_key(&policies, request, [0; 4].into()))
         };
         let ann = key(&[("cookie", "a=1; user=ann")]);
-        assert_eq!(key(&[("cookie", "a=1"), ("cookie", "user=ann"), ("x-tenant", "t")]), ann);
+        assert_eq!(
+            key(&[("cookie", "a=1"), ("cookie", "user=ann"), ("x-tenant", "t")]),
+            ann
+        );
         assert_ne!(key(&[("cookie", "user=bob")]), ann);
-        assert_eq!(key(&[("x-tenant", "t")]), key(&[("x-tenant", "t"), ("cookie", "a=1")]));
+        assert_eq!(
+            key(&[("x-tenant", "t")]),
+            key(&[("x-tenant", "t"), ("cookie", "a=1")])
+        );
     }
 }

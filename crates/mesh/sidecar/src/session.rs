@@ -88,8 +88,13 @@ struct OpenExchange {
 
 impl Connection {
     pub fn new(listener: &Listener, role: Role, site: &Arc<Site>, peer: Peer) -> Connection {
-        let Peer { addresses, identity } = peer;
-        let caller_header = identity.as_ref().and_then(|id| format!("URI={id}").try_into().ok());
+        let Peer {
+            addresses,
+            identity,
+        } = peer;
+        let caller_header = identity
+            .as_ref()
+            .and_then(|id| format!("URI={id}").try_into().ok());
         let caller = identity.unwrap_or_default().service;
         let mut changes = listener.sites.subscribe();
         changes.mark_changed();
@@ -125,8 +130,11 @@ impl Connection {
     /// What these sites say about the connection. If they lack its service, all calls are denied.
     fn current_under(&self, sites: &Sites) -> Current {
         let earlier = self.current.borrow().site.clone();
-        let denied =
-            Current { site: earlier.clone(), decision: Arc::default(), is_site_planned: false };
+        let denied = Current {
+            site: earlier.clone(),
+            decision: Arc::default(),
+            is_site_planned: false,
+        };
         if sites.role != self.role {
             return denied;
         }
@@ -135,7 +143,11 @@ impl Connection {
             |site: &&Arc<Site>| self.role != Role::Inbound || site.service == earlier.service;
         if let Some(site) = sites.find(&earlier.server_name).filter(may_serve) {
             let decision = site.policy.of(&self.caller);
-            return Current { site: site.clone(), decision, is_site_planned: true };
+            return Current {
+                site: site.clone(),
+                decision,
+                is_site_planned: true,
+            };
         }
         match sites.of_service(&earlier.service) {
             Some(other) => Current {
@@ -152,8 +164,10 @@ impl Connection {
     fn enforce_intentions(&self) -> Verdict {
         self.refresh();
         let Current { site, decision, .. } = &*self.current.borrow();
-        let log_closing =
-            || self.monitor.denied("closed a connection", self.call(site), &decision.name);
+        let log_closing = || {
+            self.monitor
+                .denied("closed a connection", self.call(site), &decision.name)
+        };
         if self.was_allowed.get() && !decision.allows_connection(self.is_http) {
             log_closing();
             return Verdict::Close;
@@ -170,7 +184,8 @@ impl Connection {
                 log_closing();
                 return Verdict::Close;
             }
-            self.monitor.denied("ended a request", self.call(site), &decision.name);
+            self.monitor
+                .denied("ended a request", self.call(site), &decision.name);
             exchange.revoke();
         }
         Verdict::Keep
@@ -186,7 +201,10 @@ impl Connection {
             site.hygiene.apply(head, caller)?;
         }
         let is_allowed = match head.as_deref_mut().filter(|_| decision.reads_requests()) {
-            Some(head) => site.hygiene.normalize_path(head).map(|()| allows(decision, head))?,
+            Some(head) => site
+                .hygiene
+                .normalize_path(head)
+                .map(|()| allows(decision, head))?,
             None => decision.allows_connection(false),
         };
         self.counters.add_request(is_allowed);
@@ -194,10 +212,17 @@ impl Connection {
             self.was_allowed.set(true);
             return Ok(());
         }
-        let what = if self.is_http { "denied a request" } else { "denied a connection" };
+        let what = if self.is_http {
+            "denied a request"
+        } else {
+            "denied a connection"
+        };
         self.monitor.denied(what, self.call(site), &decision.name);
         self.log(head.as_deref(), Some(StatusCode::FORBIDDEN), Instant::now());
-        let Call { source, destination } = self.call(site);
+        let Call {
+            source,
+            destination,
+        } = self.call(site);
         Err(Refusal::new(
             StatusCode::FORBIDDEN,
             format!("RBAC: access denied; see `tribune why connection {source} {destination}`"),
@@ -205,7 +230,10 @@ impl Connection {
     }
 
     fn call<'a>(&'a self, site: &'a Site) -> Call<'a> {
-        Call { source: &self.caller, destination: &site.service }
+        Call {
+            source: &self.caller,
+            destination: &site.service,
+        }
     }
 
     fn log(&self, head: Option<&Parts>, status: Option<StatusCode>, began: Instant) {
@@ -248,7 +276,11 @@ impl Session for Connection {
             return Err(Refusal::new(StatusCode::OK, self.monitor.metrics()));
         }
         self.refresh();
-        let Current { site, decision, is_site_planned } = &*self.current.borrow();
+        let Current {
+            site,
+            decision,
+            is_site_planned,
+        } = &*self.current.borrow();
         self.authorize(site, decision, request.as_deref_mut())?;
         if !is_site_planned {
             let text = "the gateway no longer serves this subset of the service";
@@ -265,11 +297,26 @@ impl Session for Connection {
             }
         }
         let keeps_head = self.role == Role::Inbound || site.access_log.is_some();
-        let head = if keeps_head { request.as_deref().cloned() } else { None };
+        let head = if keeps_head {
+            request.as_deref().cloned()
+        } else {
+            None
+        };
         let began = Instant::now();
-        let chosen = choose(&site.routes, request, Sender { addresses: self.addresses, origin });
-        let Chosen { planned, key, retries, response_headers } =
-            chosen.inspect_err(|why| self.log(head.as_ref(), Some(why.status), began))?;
+        let chosen = choose(
+            &site.routes,
+            request,
+            Sender {
+                addresses: self.addresses,
+                origin,
+            },
+        );
+        let Chosen {
+            planned,
+            key,
+            retries,
+            response_headers,
+        } = chosen.inspect_err(|why| self.log(head.as_ref(), Some(why.status), began))?;
         let is_for_application = planned.target.source.kind == SourceKind::Address;
         let exchange = Rc::new(OpenExchange {
             connection: self.clone(),
@@ -287,7 +334,12 @@ impl Session for Connection {
             open.retain(|earlier| earlier.strong_count() > 0);
         }
         open.push(Rc::downgrade(&exchange));
-        Ok(Choice { backend: planned.backend.clone(), key, exchange, retries })
+        Ok(Choice {
+            backend: planned.backend.clone(),
+            key,
+            exchange,
+            retries,
+        })
     }
 
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
@@ -324,11 +376,16 @@ impl Exchange for OpenExchange {
     }
 
     fn fail(&self, failure: Failure) {
-        self.outcome.fail(&self.connection.counters, failure, self.status.get().is_some());
+        self.outcome.fail(
+            &self.connection.counters,
+            failure,
+            self.status.get().is_some(),
+        );
     }
 
     fn note_departure(&self, since_upload: Option<Duration>) {
-        self.outcome.leave(since_upload.unwrap_or_else(|| self.began.elapsed()));
+        self.outcome
+            .leave(since_upload.unwrap_or_else(|| self.began.elapsed()));
     }
 
     fn note_trailers(&self, trailers: &HeaderMap) {
@@ -346,7 +403,12 @@ impl Exchange for OpenExchange {
     }
 
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
-        let Connection { counters, is_http, role, .. } = &*self.connection;
+        let Connection {
+            counters,
+            is_http,
+            role,
+            ..
+        } = &*self.connection;
         self.status.set(Some(status));
         if status.is_server_error() || has_grpc_error(headers) {
             self.outcome.count_error(counters);
@@ -376,6 +438,7 @@ impl Drop for OpenExchange {
             }
         }
         self.outcome.finish();
-        self.connection.log(self.head.as_ref(), self.status.get(), self.began);
+        self.connection
+            .log(self.head.as_ref(), self.status.get(), self.began);
     }
 }

@@ -53,12 +53,18 @@ pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) ->
                     error.to_string()
                 }
             };
-            if unknown_since.take_if(|since| since.elapsed() >= UNREGISTERED_TIME_MAX).is_some() {
+            if unknown_since
+                .take_if(|since| since.elapsed() >= UNREGISTERED_TIME_MAX)
+                .is_some()
+            {
                 // Without a receiver, the process is ending.
                 let _ = updates.send(Update::Unregistered).await;
             }
             if why != last_error {
-                tracing::warn!(why, "the proxy gets no updates: it continues with what it has");
+                tracing::warn!(
+                    why,
+                    "the proxy gets no updates: it continues with what it has"
+                );
                 last_error = why;
             }
             sleep(RETRY_PAUSE).await;
@@ -160,9 +166,13 @@ mod tests {
             })
         });
         assert!(
-            open(&Client::new(config).unwrap(), &ProxyName::Registered("web".into()), true)
-                .await
-                .is_ok()
+            open(
+                &Client::new(config).unwrap(),
+                &ProxyName::Registered("web".into()),
+                true
+            )
+            .await
+            .is_ok()
         );
         assert_eq!(agent.join().unwrap(), [true, false]);
     }

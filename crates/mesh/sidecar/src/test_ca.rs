@@ -41,5 +41,7 @@ impl TestCa {
 }
 
 pub fn chain_of(certificate: &Certificate) -> Vec<CertificateDer<'static>> {
-    CertificateDer::pem_slice_iter(certificate.chain.as_bytes()).flatten().collect()
+    CertificateDer::pem_slice_iter(certificate.chain.as_bytes())
+        .flatten()
+        .collect()
 }

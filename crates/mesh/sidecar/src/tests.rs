@@ -20,28 +20,55 @@ use crate::test_ca::TestCa;
 use crate::tls::Identity;
 
 fn outside_plan() -> Plan {
-    let source = Source { kind: SourceKind::Catalog, name: "db".into(), ..Source::default() };
-    Plan { targets: vec![Target { source, ..Target::default() }], ..Plan::default() }
+    let source = Source {
+        kind: SourceKind::Catalog,
+        name: "db".into(),
+        ..Source::default()
+    };
+    Plan {
+        targets: vec![Target {
+            source,
+            ..Target::default()
+        }],
+        ..Plan::default()
+    }
 }
 
 /// The sites of a gateway for db, one for each of these server names.
 fn sites(server_names: &[&str], rule: &Rule) -> Arc<Sites> {
     let site = |server_name: &&str| {
-        let splits = vec![Split { weight: 1, targets: vec![0], ..Split::default() }];
+        let splits = vec![Split {
+            weight: 1,
+            targets: vec![0],
+            ..Split::default()
+        }];
         plan::Site {
             service: "db".to_owned(),
             server_name: (*server_name).to_owned(),
             protocol: Protocol::Grpc,
             intentions: vec![rule.clone()],
-            routes: vec![Route { splits, ..Route::default() }],
+            routes: vec![Route {
+                splits,
+                ..Route::default()
+            }],
             ..plan::Site::default()
         }
     };
     let sites = server_names.iter().map(site).collect();
-    let planned = plan::Listener { sites, ..plan::Listener::default() };
+    let planned = plan::Listener {
+        sites,
+        ..plan::Listener::default()
+    };
     let plan = outside_plan();
     let backends = Backends::default().replace(&plan, None, &Monitor::new("gateway"));
-    Arc::new(Sites::new(&planned, &plan.http, &SortedMap::new(), None, &backends, None))
+    Arc::new(Sites::new(
+        &planned,
+        &plan.http,
+        &SortedMap::new(),
+        None,
+        &backends,
+        None,
+    ))
 }
 
 fn allow_all() -> Rule {
@@ -50,7 +77,10 @@ fn allow_all() -> Rule {
 
 fn allow_all_but(prefix: &str) -> Rule {
     let deny = json!([{ "Action": "deny", "HTTP": { "PathPrefix": prefix } }]);
-    Rule { permissions: serde_json::from_value(deny).unwrap(), ..allow_all() }
+    Rule {
+        permissions: serde_json::from_value(deny).unwrap(),
+        ..allow_all()
+    }
 }
 
 /// A connection from web to the subset v1 of db, which an intention without permissions allows.
@@ -65,40 +95,72 @@ impl OpenConnection {
         let listener = Listener::new(sites.clone(), Monitor::new("gateway").into());
         let address = "127.0.0.1:1".parse().unwrap();
         let peer = Peer {
-            addresses: Addresses { client: address, local: address },
-            identity: Some(ServiceIdentity { service: "web".into(), ..Default::default() }),
+            addresses: Addresses {
+                client: address,
+                local: address,
+            },
+            identity: Some(ServiceIdentity {
+                service: "web".into(),
+                ..Default::default()
+            }),
         };
         let site = sites.find("v1.db.").unwrap();
         let connection = Rc::new(Connection::new(&listener, Role::Inbound, site, peer));
-        OpenConnection { listener, connection }
+        OpenConnection {
+            listener,
+            connection,
+        }
     }
 
     fn begin(&self, version: Version, path: &str) -> Result<Rc<dyn Exchange>, StatusCode> {
-        let (mut head, ()) = Request::post(path).version(version).body(()).unwrap().into_parts();
-        let choice = self.connection.clone().route(Some(&mut head), [127, 0, 0, 1].into());
-        choice.map(|choice| choice.exchange).map_err(|refusal| refusal.status)
+        let (mut head, ()) = Request::post(path)
+            .version(version)
+            .body(())
+            .unwrap()
+            .into_parts();
+        let choice = self
+            .connection
+            .clone()
+            .route(Some(&mut head), [127, 0, 0, 1].into());
+        choice
+            .map(|choice| choice.exchange)
+            .map_err(|refusal| refusal.status)
     }
 
     fn is_closed_by(&self, sites: Arc<Sites>) -> bool {
         self.listener.sites.send_replace(sites);
-        self.connection.revoked().as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        self.connection
+            .revoked()
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+            .is_ready()
     }
 }
 
 fn is_revoked(exchange: &Rc<dyn Exchange>) -> bool {
-    exchange.poll_revoked(&mut Context::from_waker(Waker::noop())).is_ready()
+    exchange
+        .poll_revoked(&mut Context::from_waker(Waker::noop()))
+        .is_ready()
 }
 
 #[test]
 fn new_permissions_end_only_the_streams_that_they_deny() {
     let open = OpenConnection::new();
-    let paths = ["/prices", "/secrets", "/prices/../secrets", "/secrets/../prices"];
+    let paths = [
+        "/prices",
+        "/secrets",
+        "/prices/../secrets",
+        "/secrets/../prices",
+    ];
     let streams = paths.map(|path| open.begin(Version::HTTP_2, path).unwrap());
 
     assert!(!open.is_closed_by(sites(&["v1.db."], &allow_all_but("/admin"))));
     assert_eq!(streams.each_ref().map(is_revoked), [false; 4]);
     assert!(!open.is_closed_by(sites(&["v1.db."], &allow_all_but("/secrets"))));
-    assert_eq!(streams.each_ref().map(is_revoked), [false, true, true, false]);
+    assert_eq!(
+        streams.each_ref().map(is_revoked),
+        [false, true, true, false]
+    );
     assert!(open.is_closed_by(sites(&["v1.db."], &Rule::for_all("web => db", false))));
 }
 
@@ -133,7 +195,10 @@ fn a_gateway_keeps_its_pools_when_it_gets_the_certificate_of_another_service() {
     let mut backends = Backends::default();
     let [before, after] = ["db", "bank"].map(|service| {
         let first_identity = Identity::renew(None, &ca.sign(service, 1)).unwrap();
-        backends.replace(&plan, first_identity.as_ref(), &monitor).remove(0).unwrap()
+        backends
+            .replace(&plan, first_identity.as_ref(), &monitor)
+            .remove(0)
+            .unwrap()
     });
     assert!(Arc::ptr_eq(&before, &after));
 }

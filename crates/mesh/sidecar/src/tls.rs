@@ -99,8 +99,11 @@ impl Identity {
         }
         let old = old.filter(|old| old.trust_domain == new.trust_domain);
         let identity = old.cloned().unwrap_or_else(|| {
-            Identity { service: new.service.clone(), ..Identity::trusting(&new.trust_domain, "") }
-                .into()
+            Identity {
+                service: new.service.clone(),
+                ..Identity::trusting(&new.trust_domain, "")
+            }
+            .into()
         });
         identity.set_roots(&new.roots);
         set_own_certificate(&identity.own, key);
@@ -126,8 +129,15 @@ impl Identity {
         peer_chain: &'a [CertificateDer<'static>],
         role: Role,
     ) -> Handshake<'a> {
-        let trust = PeerTrust { roots: self.roots.subscribe(), role };
-        Handshake { own: &self.own, peer_chain, trust: Some(trust) }
+        let trust = PeerTrust {
+            roots: self.roots.subscribe(),
+            role,
+        };
+        Handshake {
+            own: &self.own,
+            peer_chain,
+            trust: Some(trust),
+        }
     }
 
     pub(crate) fn info(&self) -> Option<CertificateInfo> {
@@ -149,7 +159,11 @@ impl Identity {
         expected: Option<&Expected>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let role = if expected.is_some() { Role::Server } else { Role::Client };
+        let role = if expected.is_some() {
+            Role::Server
+        } else {
+            Role::Client
+        };
         chain::verify(leaf, others, &self.roots.borrow(), role, now)?;
         let refusal = self.check_peer(leaf, expected);
         refusal.map_err(|why| Error::Other(rustls::OtherError(Arc::new(why))))
@@ -202,8 +216,10 @@ impl Identity {
 
     /// Verifies the certificate at an address as a caller of the service would.
     pub async fn probe(self: &Arc<Self>, address: &str, service: &str, server_name: &str) -> Probe {
-        let expected =
-            Expected { service: watch::Sender::new(service.to_owned()), datacenter: String::new() };
+        let expected = Expected {
+            service: watch::Sender::new(service.to_owned()),
+            datacenter: String::new(),
+        };
         let trial = async {
             let config = Arc::new(self.client(expected.into(), false).ok()?);
             let server_name = ServerName::try_from(server_name.to_owned()).ok()?;
@@ -227,7 +243,11 @@ pub(crate) struct TargetTls {
 
 /// Uses a certificate for the next handshakes. Only a different one retires the open connections.
 pub(crate) fn set_own_certificate(own: &OwnCertificate, key: CertifiedKey) {
-    let is_known = own.0.borrow().as_ref().is_some_and(|known| known.cert == key.cert);
+    let is_known = own
+        .0
+        .borrow()
+        .as_ref()
+        .is_some_and(|known| known.cert == key.cert);
     if !is_known {
         own.0.send_replace(Some(key.into()));
     }
@@ -248,7 +268,9 @@ pub(crate) fn client_config(
 }
 
 pub(crate) fn certified_from_pem(chain: &str, key: &Secret<String>) -> Result<CertifiedKey, Error> {
-    let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).flatten().collect();
+    let chain = CertificateDer::pem_slice_iter(chain.as_bytes())
+        .flatten()
+        .collect();
     // The parser's own error may quote a line of the key.
     let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes())
         .map_err(|_| Error::General("the key is not in PEM form".to_owned()))?;
@@ -286,7 +308,9 @@ pub(crate) fn is_hang_up(error: &std::io::Error) -> bool {
 
 /// A certificate with several ids has none.
 pub(crate) fn identity_of(leaf: &CertificateDer<'_>) -> Option<ServiceIdentity> {
-    let [uri] = &*CertificateInfo::parse(leaf)?.uris else { return None };
+    let [uri] = &*CertificateInfo::parse(leaf)?.uris else {
+        return None;
+    };
     ServiceIdentity::parse(uri)
 }
 
@@ -298,7 +322,11 @@ fn root_store(pem: &str) -> RootCertStore {
 
 fn versions(needs_tls13: bool) -> &'static [&'static SupportedProtocolVersion] {
     static NEWEST: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
-    if needs_tls13 { NEWEST } else { rustls::ALL_VERSIONS }
+    if needs_tls13 {
+        NEWEST
+    } else {
+        rustls::ALL_VERSIONS
+    }
 }
 
 #[cfg(test)]
@@ -315,15 +343,19 @@ mod tests {
 
     /// Whether the caller of db accepts the server, and then the server the caller.
     async fn shake(client: &Arc<Identity>, server: &Arc<Identity>) -> (bool, bool) {
-        let expected =
-            Expected { service: watch::Sender::new("db".into()), datacenter: "dc1".into() };
+        let expected = Expected {
+            service: watch::Sender::new("db".into()),
+            datacenter: "dc1".into(),
+        };
         let client = tokio_rustls::TlsConnector::from(Arc::new(
             client.client(expected.into(), false).unwrap(),
         ));
         let server = tokio_rustls::TlsAcceptor::from(Arc::new(server.server(true, false).unwrap()));
         let (near, far) = tokio::io::duplex(1 << 16);
-        let (near, far) =
-            tokio::join!(client.connect("db".try_into().unwrap(), near), server.accept(far));
+        let (near, far) = tokio::join!(
+            client.connect("db".try_into().unwrap(), near),
+            server.accept(far)
+        );
         (near.is_ok(), far.is_ok())
     }
 
@@ -332,7 +364,10 @@ mod tests {
         let certificate = crate::test_ca::TestCa::new().sign("db", 4_000_000_000);
         let identity = Identity::renew(None, &certificate).unwrap().unwrap();
         let service = watch::Sender::new("db".into());
-        let expected = Expected { service, datacenter: String::new() };
+        let expected = Expected {
+            service,
+            datacenter: String::new(),
+        };
         let mut willing = identity.client(expected.into(), false).unwrap();
         willing.resumption = Resumption::default();
         let client = tokio_rustls::TlsConnector::from(Arc::new(willing));
@@ -340,14 +375,19 @@ mod tests {
             tokio_rustls::TlsAcceptor::from(Arc::new(identity.server(true, false).unwrap()));
         for _ in 0..2 {
             let (near, far) = tokio::io::duplex(1 << 16);
-            let (near, far) =
-                tokio::join!(client.connect("db".try_into().unwrap(), near), server.accept(far));
+            let (near, far) = tokio::join!(
+                client.connect("db".try_into().unwrap(), near),
+                server.accept(far)
+            );
             let mut near = near.unwrap();
             let mut far = far.unwrap();
             // A ticket would arrive with the first data.
             far.write_u8(0).await.unwrap();
             near.read_u8().await.unwrap();
-            assert_eq!(near.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full));
+            assert_eq!(
+                near.get_ref().1.handshake_kind(),
+                Some(rustls::HandshakeKind::Full)
+            );
         }
     }
 
@@ -359,8 +399,10 @@ mod tests {
             params.subject_alt_names =
                 vec![SanType::URI(format!("spiffe://{id}").try_into().unwrap())];
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
-            let (chain, key) =
-                (params.signed_by(&key, signer).unwrap().pem(), Secret::new(key.serialize_pem()));
+            let (chain, key) = (
+                params.signed_by(&key, signer).unwrap().pem(),
+                Secret::new(key.serialize_pem()),
+            );
             let certificate = Certificate {
                 service: "db".into(),
                 chain,

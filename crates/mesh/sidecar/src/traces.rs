@@ -39,7 +39,10 @@ struct TracedExchange {
 /// For the sidecars within an agent. They do not share one `OTEL_SERVICE_NAME`.
 pub fn of_agent() -> Option<TraceSettings> {
     let settings = of_environment(&variable)?;
-    Some(TraceSettings { service_name: None, ..settings })
+    Some(TraceSettings {
+        service_name: None,
+        ..settings
+    })
 }
 
 /// The variables may be meant for the application. So they count only with `TRIBUNE_PROXY_TRACES`,
@@ -63,10 +66,15 @@ pub fn of_endpoint(
 pub(crate) fn start(mut settings: TraceSettings, proxy: &str) -> Option<Arc<Recorder>> {
     let instance = "service.instance.id";
     if settings.resource.iter().all(|(key, _)| key != instance) {
-        settings.resource.push((instance.to_owned(), proxy.to_owned()));
+        settings
+            .resource
+            .push((instance.to_owned(), proxy.to_owned()));
     }
     let tracer = Tracer::start(settings, proxy).inspect_err(warn).ok()?;
-    Some(Arc::new(Recorder { tracer: Some(tracer), ..Recorder::default() }))
+    Some(Arc::new(Recorder {
+        tracer: Some(tracer),
+        ..Recorder::default()
+    }))
 }
 
 /// Checks and scrapes of metrics are not part of any trace.
@@ -80,8 +88,17 @@ fn warn(error: &SetupError) {
 
 impl TracedSession {
     fn end(&self, record: &Record) {
-        let kind = if self.role == Role::Upstream { SpanKind::Client } else { SpanKind::Server };
-        record.end(Labels { kind, route: "", service: &self.service, source: &self.caller });
+        let kind = if self.role == Role::Upstream {
+            SpanKind::Client
+        } else {
+            SpanKind::Server
+        };
+        record.end(Labels {
+            kind,
+            route: "",
+            service: &self.service,
+            source: &self.caller,
+        });
     }
 }
 
@@ -106,11 +123,19 @@ impl Session for TracedSession {
             is_tls: matches!(self.role, Role::Inbound | Role::TlsIngress),
         };
         let record = Record::begin(self.recorder.clone(), client, request.as_deref_mut());
-        let choice = self.inner.clone().route(request, origin).inspect_err(|refusal| {
-            record.answer(refusal.status, &mut HeaderMap::new(), refusal.text());
-            self.end(&record);
-        })?;
-        let exchange = Rc::new(TracedExchange { inner: choice.exchange, session: self, record });
+        let choice = self
+            .inner
+            .clone()
+            .route(request, origin)
+            .inspect_err(|refusal| {
+                record.answer(refusal.status, &mut HeaderMap::new(), refusal.text());
+                self.end(&record);
+            })?;
+        let exchange = Rc::new(TracedExchange {
+            inner: choice.exchange,
+            session: self,
+            record,
+        });
         Ok(Choice { exchange, ..choice })
     }
 
@@ -183,6 +208,9 @@ mod tests {
             };
             of_environment(&lookup).is_some()
         };
-        assert_eq!([None, Some("false"), Some("true")].map(is_on), [false, false, true]);
+        assert_eq!(
+            [None, Some("false"), Some("true")].map(is_on),
+            [false, false, true]
+        );
     }
 }

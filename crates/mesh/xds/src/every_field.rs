@@ -67,12 +67,25 @@ fn add_cases(shape: &Shape, pointer: String, cases: &mut Vec<Case>) {
 }
 
 fn add_api_cases(schema: &Schema, holds: &Type, pointer: String, cases: &mut Vec<Case>) {
-    let texts = json!(["v2", "/x", "transparent", "local", "http2", "prepared_query", "stderr"]);
+    let texts = json!([
+        "v2",
+        "/x",
+        "transparent",
+        "local",
+        "http2",
+        "prepared_query",
+        "stderr"
+    ]);
     match holds {
         Type::List(item) => add_api_cases(schema, item, pointer + "/0", cases),
         Type::Object(name) => {
             for field in schema.fields(name) {
-                add_api_cases(schema, &field.holds, format!("{pointer}/{}", field.names[0]), cases);
+                add_api_cases(
+                    schema,
+                    &field.holds,
+                    format!("{pointer}/{}", field.names[0]),
+                    cases,
+                );
             }
         }
         Type::Text => cases.push((pointer, texts.as_array().unwrap().clone())),
@@ -111,7 +124,9 @@ fn outcome(mesh: &Value) -> Option<Outcome> {
     for (kind, fields) in mesh["entries"].as_object().unwrap() {
         let (entry, unknown_keys) = Entry::decode_as(kind, fields).ok()?;
         let row = entry.to_row();
-        validation::validate(&entry, &row).ok().filter(|()| unknown_keys.is_empty())?;
+        validation::validate(&entry, &row)
+            .ok()
+            .filter(|()| unknown_keys.is_empty())?;
         outcome.warnings.extend(warnings::for_writer(&entry));
         entries.put(row);
     }
@@ -136,14 +151,29 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
     let plan = Update::Plan(plan::build(&proxy, inputs).into());
     outcome.for_own_proxy += &plan.to_line();
     let mut inputs = Inputs::new(false);
-    inputs.take(Update::Revoked { trust_domain: "test.consul".into() }, Duration::ZERO);
+    inputs.take(
+        Update::Revoked {
+            trust_domain: "test.consul".into(),
+        },
+        Duration::ZERO,
+    );
     inputs.take(plan, Duration::ZERO);
-    outcome.warnings.extend(inputs.plan.iter().flat_map(|plan| plan.warnings.clone()));
+    outcome
+        .warnings
+        .extend(inputs.plan.iter().flat_map(|plan| plan.warnings.clone()));
     let snapshot = of_proxy(&inputs);
-    let resources = ResourceType::ALL.into_iter().flat_map(|kind| snapshot.of(kind).values());
-    outcome.for_envoy.extend(resources.map(|resource| resource.version.as_str()));
+    let resources = ResourceType::ALL
+        .into_iter()
+        .flat_map(|kind| snapshot.of(kind).values());
+    outcome
+        .for_envoy
+        .extend(resources.map(|resource| resource.version.as_str()));
     proxy.proxy = plan::with_defaults(&proxy.proxy, entries);
-    let link = AgentLink { address: "127.0.0.1:8502".into(), token: String::new(), tls: None };
+    let link = AgentLink {
+        address: "127.0.0.1:8502".into(),
+        token: String::new(),
+        tls: None,
+    };
     let options = ProxyOptions {
         datacenter,
         admin: "19000",
@@ -165,20 +195,36 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
 /// in the mesh with each change of its own entry or proxy, and without each of its neighbours.
 fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value> {
     let owner = String::from_iter(pointer.split_inclusive('/').take(3));
-    let changed = changes.iter().filter(|change| change.keys().any(|key| key.starts_with(&owner)));
+    let changed = changes
+        .iter()
+        .filter(|change| change.keys().any(|key| key.starts_with(&owner)));
     let changed = changed.map(|change| {
         let mut mesh = mesh.clone();
-        change.iter().for_each(|(pointer, value)| set(&mut mesh, pointer, value));
+        change
+            .iter()
+            .for_each(|(pointer, value)| set(&mut mesh, pointer, value));
         mesh
     });
     let parent = pointer.trim_end_matches("/0").rsplit_once('/').unwrap().0;
-    let neighbours = mesh.pointer(parent).and_then(Value::as_object).into_iter().flatten();
+    let neighbours = mesh
+        .pointer(parent)
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten();
     let without = neighbours.map(|(key, _)| {
         let mut mesh = mesh.clone();
-        mesh.pointer_mut(parent).unwrap().as_object_mut().unwrap().remove(key);
+        mesh.pointer_mut(parent)
+            .unwrap()
+            .as_object_mut()
+            .unwrap()
+            .remove(key);
         mesh
     });
-    [mesh.clone()].into_iter().chain(changed).chain(without).collect()
+    [mesh.clone()]
+        .into_iter()
+        .chain(changed)
+        .chain(without)
+        .collect()
 }
 
 /// Who ignores the field in silence, if anybody does.
@@ -192,7 +238,11 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
             set(&mut mesh, pointer, value);
             let Some(new) = outcome(&mesh) else { continue };
             is_accepted = true;
-            let added = || new.warnings.iter().filter(|why| !old.warnings.contains(why));
+            let added = || {
+                new.warnings
+                    .iter()
+                    .filter(|why| !old.warnings.contains(why))
+            };
             moves_own_proxy |= new.for_own_proxy != old.for_own_proxy || added().count() > 0;
             moves_envoy |= new.for_envoy != old.for_envoy
                 || added().any(|why| !why.starts_with(warnings::ONLY_ENVOY));
@@ -219,8 +269,13 @@ fn check(cases: &[Case]) {
     assert_eq!(plain.warnings, [""; 0]);
     let listed = Vec::from_iter(include_str!("../testdata/idle-fields.txt").lines());
     let mut differences = Vec::new();
-    for case in cases.iter().filter(|(pointer, _)| !pointer.contains("Meta/")) {
-        let expected = listed.iter().find_map(|line| line.strip_suffix(&format!(" {}", case.0)));
+    for case in cases
+        .iter()
+        .filter(|(pointer, _)| !pointer.contains("Meta/"))
+    {
+        let expected = listed
+            .iter()
+            .find_map(|line| line.strip_suffix(&format!(" {}", case.0)));
         let found = verdict(&fixture, &plain, case);
         if found != expected {
             differences.push(format!("{} {}", found.unwrap_or("has an effect:"), case.0));
@@ -236,10 +291,17 @@ fn no_field_of_an_entry_is_ignored_in_silence() {
     for kind in Entry::KINDS {
         let empty = Entry::empty(kind).unwrap();
         if fixture().mesh["entries"].get(kind).is_some() {
-            add_cases(&empty.as_field().shape(), format!("/entries/{kind}"), &mut cases);
+            add_cases(
+                &empty.as_field().shape(),
+                format!("/entries/{kind}"),
+                &mut cases,
+            );
         } else {
             let is_refused = ["sameness-group", "rate-limit"].contains(kind);
-            assert!(is_refused || warnings::of_entry(&empty)[0].contains("no effect"), "{kind}");
+            assert!(
+                is_refused || warnings::of_entry(&empty)[0].contains("no effect"),
+                "{kind}"
+            );
         }
     }
     check(&cases);
@@ -263,7 +325,11 @@ fn no_setting_of_a_proxy_is_ignored_in_silence() {
     }
     let times = Limits::time_names().map(|name| format!("{name}_ms"));
     for limit in times.chain(Limits::count_names().map(str::to_owned)) {
-        add_cases(&Shape::Number, format!("{proxy}/Config/{limit}"), &mut cases);
+        add_cases(
+            &Shape::Number,
+            format!("{proxy}/Config/{limit}"),
+            &mut cases,
+        );
     }
     check(&cases);
 }

@@ -41,17 +41,25 @@ pub(crate) struct Pool {
 
 impl Inputs {
     pub fn new(is_grpc: bool) -> Inputs {
-        Inputs { is_grpc, ..Inputs::default() }
+        Inputs {
+            is_grpc,
+            ..Inputs::default()
+        }
     }
 
     /// Applies an update, and returns what an operator should know of it.
     pub fn take(&mut self, update: Update, now: Duration) -> Vec<String> {
         match update {
             Update::Plan(mut plan) => {
-                plan.warnings.extend(unsupported::warning(&plan, self.is_grpc));
-                self.certificates.retain(|known| plan.identities.contains(&known.service));
-                self.pools
-                    .retain(|pool| plan.targets.iter().any(|target| target.source == pool.source));
+                plan.warnings
+                    .extend(unsupported::warning(&plan, self.is_grpc));
+                self.certificates
+                    .retain(|known| plan.identities.contains(&known.service));
+                self.pools.retain(|pool| {
+                    plan.targets
+                        .iter()
+                        .any(|target| target.source == pool.source)
+                });
                 let known = self.plan.take().unwrap_or_default().warnings;
                 let warnings = self.plan.insert(plan).warnings.iter();
                 return warnings
@@ -60,7 +68,8 @@ impl Inputs {
                     .collect();
             }
             Update::Certificate(new) => {
-                self.certificates.retain(|known| known.service != new.service);
+                self.certificates
+                    .retain(|known| known.service != new.service);
                 self.is_revoked = false;
                 self.trust_domain = Some(new.trust_domain.clone());
                 self.certificates.push(new);
@@ -92,18 +101,26 @@ impl Inputs {
             .iter()
             .flat_map(|plan| &plan.warnings)
             .filter(|why| !why.starts_with(ONLY_ENVOY));
-        let empty = self.pools.iter().filter(|pool| pool.selection.targets().next().is_none());
+        let empty = self
+            .pools
+            .iter()
+            .filter(|pool| pool.selection.targets().next().is_none());
         let of_token = self.is_revoked.then(|| REVOKED_WARNING.to_owned());
-        of_token.into_iter().chain(of_plan.cloned()).chain(empty.map(
-            |Pool { source, selection, .. }| {
-                let what = if selection.is_known {
-                    "has no healthy instance that the token may read"
-                } else {
-                    "cannot be read"
-                };
-                format!("{:?} in {} {what}", source.name, source.datacenter)
-            },
-        ))
+        of_token
+            .into_iter()
+            .chain(of_plan.cloned())
+            .chain(empty.map(
+                |Pool {
+                     source, selection, ..
+                 }| {
+                    let what = if selection.is_known {
+                        "has no healthy instance that the token may read"
+                    } else {
+                        "cannot be read"
+                    };
+                    format!("{:?} in {} {what}", source.name, source.datacenter)
+                },
+            ))
     }
 
     /// 0 without a plan.
@@ -119,7 +136,10 @@ impl Inputs {
     /// Gives up the instances whose agents have been away for too long. True if there are any.
     pub fn expire(&mut self, now: Duration) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
-        for pool in self.pools.iter_mut().filter(|pool| pool.deadline().is_some_and(|at| at <= now))
+        for pool in self
+            .pools
+            .iter_mut()
+            .filter(|pool| pool.deadline().is_some_and(|at| at <= now))
         {
             pool.selection = pool.selection.update(Vec::new(), now);
             pool.doubtful_until = None;
@@ -129,7 +149,10 @@ impl Inputs {
 
     /// None while a proxy waits for its first certificate.
     pub(crate) fn trust_domain(&self) -> Option<&str> {
-        let needs_none = self.plan.as_ref().is_some_and(|plan| plan.identities.is_empty());
+        let needs_none = self
+            .plan
+            .as_ref()
+            .is_some_and(|plan| plan.identities.is_empty());
         self.trust_domain.as_deref().or(needs_none.then_some(""))
     }
 
@@ -140,9 +163,11 @@ impl Inputs {
     fn add_pool(&mut self, source: &Source) -> &mut Pool {
         let pool = match self.pools.iter().position(|pool| pool.source == *source) {
             Some(at) => self.pools.swap_remove(at),
-            None => {
-                Pool { source: source.clone(), service: source.name.clone(), ..Pool::default() }
-            }
+            None => Pool {
+                source: source.clone(),
+                service: source.name.clone(),
+                ..Pool::default()
+            },
         };
         self.pools.push_mut(pool)
     }
@@ -157,14 +182,27 @@ impl Pool {
         self.doubtful_until.or(self.selection.away_until())
     }
 
-    fn follow(&mut self, Instances { service, rows, left, .. }: Instances, now: Duration) {
+    fn follow(
+        &mut self,
+        Instances {
+            service,
+            rows,
+            left,
+            ..
+        }: Instances,
+        now: Duration,
+    ) {
         let rows: Vec<CheckServiceNode> =
             serde_json::from_slice(rows.as_bytes()).unwrap_or_default();
-        let selection = self.selection.follow(&rows, &left.into_iter().collect_set(), now);
+        let selection = self
+            .selection
+            .follow(&rows, &left.into_iter().collect_set(), now);
         let may_return = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
         let is_doubtful = self.is_doubtful() && may_return && selection.targets().next().is_none();
-        self.doubtful_until =
-            self.doubtful_until.or(Some(now + RESTART_TIME_MAX)).filter(|_| is_doubtful);
+        self.doubtful_until = self
+            .doubtful_until
+            .or(Some(now + RESTART_TIME_MAX))
+            .filter(|_| is_doubtful);
         self.service = service;
         self.selection = selection;
     }

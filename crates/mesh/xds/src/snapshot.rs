@@ -31,7 +31,10 @@ pub struct Snapshot {
 
 impl Snapshot {
     pub fn loading() -> Snapshot {
-        Snapshot { is_loading: true, ..Snapshot::default() }
+        Snapshot {
+            is_loading: true,
+            ..Snapshot::default()
+        }
     }
 
     pub(crate) fn add(&mut self, name: &str, resource: Resource) {
@@ -43,7 +46,8 @@ impl Snapshot {
     pub fn extend(&mut self, other: &Snapshot) {
         self.is_loading |= other.is_loading;
         self.is_partial |= other.is_partial;
-        self.listener_prefixes.extend_from_slice(&other.listener_prefixes);
+        self.listener_prefixes
+            .extend_from_slice(&other.listener_prefixes);
         for kind in ResourceType::ALL {
             for (name, resource) in other.of(kind) {
                 self.of_mut(kind).insert(name.clone(), resource.clone());
@@ -82,7 +86,9 @@ impl Snapshot {
 
     /// The clusters to which its routes lead.
     pub fn routed_clusters(&self) -> impl Iterator<Item = &String> {
-        self.of(ResourceType::Routes).values().flat_map(|routes| &routes.clusters)
+        self.of(ResourceType::Routes)
+            .values()
+            .flat_map(|routes| &routes.clusters)
     }
 }
 
@@ -138,8 +144,13 @@ pub enum ResourceType {
 
 impl ResourceType {
     /// In the order in which they are sent.
-    pub const ALL: [ResourceType; 5] =
-        [Self::Secrets, Self::Clusters, Self::Endpoints, Self::Listeners, Self::Routes];
+    pub const ALL: [ResourceType; 5] = [
+        Self::Secrets,
+        Self::Clusters,
+        Self::Endpoints,
+        Self::Listeners,
+        Self::Routes,
+    ];
 
     pub(crate) fn of_url(url: &str) -> Option<ResourceType> {
         Self::ALL.into_iter().find(|kind| kind.url() == url)

@@ -51,7 +51,9 @@ impl Protocol {
             return Err(RequestError::TooLong);
         }
         let end = FRAME_HEADER_BYTES + length;
-        let Some(body) = received.get(FRAME_HEADER_BYTES..end) else { return Ok(None) };
+        let Some(body) = received.get(FRAME_HEADER_BYTES..end) else {
+            return Ok(None);
+        };
         let request = match self {
             Protocol::Delta => DeltaRequest::decode(body)?.into(),
             Protocol::StateOfTheWorld => DiscoveryRequest::decode(body)?.into(),
@@ -64,7 +66,15 @@ impl Protocol {
         Ok(Some(request))
     }
 
-    pub fn encode(self, Response { kind, nonce, resources, removed }: Response) -> Bytes {
+    pub fn encode(
+        self,
+        Response {
+            kind,
+            nonce,
+            resources,
+            removed,
+        }: Response,
+    ) -> Bytes {
         let (type_url, resources) = (kind.url(), resources.into_iter());
         let body = match self {
             Protocol::Delta => {
@@ -75,14 +85,24 @@ impl Protocol {
                         resource: resource.body.clone()
                     })
                 }));
-                message!(DeltaResponse { type_url, nonce, resources, removed_resources: removed })
-                    .encode_to_vec()
+                message!(DeltaResponse {
+                    type_url,
+                    nonce,
+                    resources,
+                    removed_resources: removed
+                })
+                .encode_to_vec()
             }
             Protocol::StateOfTheWorld => {
                 let resources =
                     Vec::from_iter(resources.map(|(_, resource)| resource.body.clone()));
-                message!(DiscoveryResponse { type_url, version_info: &nonce, nonce, resources })
-                    .encode_to_vec()
+                message!(DiscoveryResponse {
+                    type_url,
+                    version_info: &nonce,
+                    nonce,
+                    resources
+                })
+                .encode_to_vec()
             }
         };
         frame(&body)
@@ -90,7 +110,13 @@ impl Protocol {
 }
 
 pub(crate) fn frame(body: &[u8]) -> Bytes {
-    [&[0][..], &u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes(), body].concat().into()
+    [
+        &[0][..],
+        &u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes(),
+        body,
+    ]
+    .concat()
+    .into()
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -150,7 +176,10 @@ impl From<DeltaRequest> for Request {
 
 impl From<DiscoveryRequest> for Request {
     fn from(sent: DiscoveryRequest) -> Request {
-        let known = sent.resource_names.iter().filter(|_| !sent.version_info.is_empty());
+        let known = sent
+            .resource_names
+            .iter()
+            .filter(|_| !sent.version_info.is_empty());
         Request {
             known: known.map(|name| (name.clone(), String::new())).collect(),
             node: sent.node.map(Node::from),
@@ -194,7 +223,13 @@ impl Node {
 impl From<messages::Node> for Node {
     fn from(sent: messages::Node) -> Node {
         let fields = sent.metadata.unwrap_or_default().fields;
-        let field = |name| fields.iter().find(|field| field.key == name)?.value.as_ref();
+        let field = |name| {
+            fields
+                .iter()
+                .find(|field| field.key == name)?
+                .value
+                .as_ref()
+        };
         let text = |value: &StructValue| shortened(&value.string_value);
         let services = field("services").map(|value| match &value.list_value {
             Some(list) => list.values.iter().map(text).collect(),

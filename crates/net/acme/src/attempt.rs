@@ -34,19 +34,33 @@ const ANSWERS_TIME_MAX: Duration = Duration::from_secs(25);
 pub(crate) async fn run(
     shared: &Shared,
     name: &str,
-    Versioned { value: mut record, index }: Versioned<NameRecord>,
+    Versioned {
+        value: mut record,
+        index,
+    }: Versioned<NameRecord>,
     early: Option<EarlyRetry>,
     session: &str,
 ) -> Result<(), AcmeError> {
     let keys = &shared.config.keys;
     // A fault of the setup must not lengthen the pauses.
     shared.require_no_history(&keys.certificate(name)).await?;
-    if loader::write_back(shared, name, Versioned { value: &record, index }).await? {
+    if loader::write_back(
+        shared,
+        name,
+        Versioned {
+            value: &record,
+            index,
+        },
+    )
+    .await?
+    {
         return Ok(());
     }
     if record.order_kind() != OrderKind::Renewal {
         let names_max = shared.config.new_names_max;
-        shared.change_ledger(&|ledger| ledger.add_name(name, names_max, wall_ms())).await?;
+        shared
+            .change_ledger(&|ledger| ledger.add_name(name, names_max, wall_ms()))
+            .await?;
     }
     record.begin(wall_ms());
     if let Some(challenge) = early.and_then(|early| early.challenge) {
@@ -70,8 +84,15 @@ pub(crate) async fn run(
         account_index: 0,
         is_order_spent: false,
     };
-    let late = || Err(AcmeError::Outage("it has not completed the order in time".to_owned()));
-    match timeout(ATTEMPT_TIME_MAX, attempt.obtain()).await.unwrap_or_else(|_| late()) {
+    let late = || {
+        Err(AcmeError::Outage(
+            "it has not completed the order in time".to_owned(),
+        ))
+    };
+    match timeout(ATTEMPT_TIME_MAX, attempt.obtain())
+        .await
+        .unwrap_or_else(|_| late())
+    {
         Ok((secret, issued)) => attempt.succeed(&secret, issued).await,
         Err(AcmeError::NoAccount) => {
             ca::account::forget(shared, attempt.account_index).await?;
@@ -97,7 +118,10 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     async fn obtain(&mut self) -> Result<(CertificateSecret, Issued), AcmeError> {
         let opened = ca::account::open(self.shared, &self.transport, self.session).await;
-        let Versioned { value: account, index } = opened.map_err(|error| match error {
+        let Versioned {
+            value: account,
+            index,
+        } = opened.map_err(|error| match error {
             AcmeError::Refusal(reason) => AcmeError::Account(reason),
             other => other,
         })?;
@@ -118,7 +142,10 @@ impl Attempt<'_> {
         let used = self.record.challenge.unwrap_or(ChallengeKind::Http01);
         let chain = order::certificate(&mut order, &self.transport, used).await;
         self.is_order_spent = order.state().status == OrderStatus::Invalid;
-        let secret = CertificateSecret { chain: chain?, key: key.serialize_pem() };
+        let secret = CertificateSecret {
+            chain: chain?,
+            key: key.serialize_pem(),
+        };
         // An unusable certificate stays with its order, so that no second one is ordered for it.
         let issued = order::describe(&secret, wall_ms())?;
         Ok((secret, issued))
@@ -133,7 +160,9 @@ impl Attempt<'_> {
                 Ok(None) | Err(AcmeError::Damaged(_)) => return Ok(None),
                 Err(error) => return Err(error),
             };
-        let Ok(key) = KeyPair::from_pem(&secret.key) else { return Ok(None) };
+        let Ok(key) = KeyPair::from_pem(&secret.key) else {
+            return Ok(None);
+        };
         let order = order::find(account, &self.transport, secret.url).await?;
         Ok(order.map(|order| {
             tracing::info!(name = self.name, "continuing the order of a certificate");
@@ -144,28 +173,47 @@ impl Attempt<'_> {
     async fn place(&self, account: &Account) -> Result<(Order, KeyPair), AcmeError> {
         let key = KeyPair::generate().map_err(|error| AcmeError::Outage(error.to_string()))?;
         let kind = self.record.order_kind().with_early_retry(self.early);
-        self.shared.change_ledger(&|ledger| ledger.add_order(kind, wall_ms())).await?;
+        self.shared
+            .change_ledger(&|ledger| ledger.add_order(kind, wall_ms()))
+            .await?;
         tracing::info!(name = self.name, "ordering a certificate");
-        let replaced = self.record.certificate.as_ref().and_then(|old| old.renewal_id.as_deref());
+        let replaced = self
+            .record
+            .certificate
+            .as_ref()
+            .and_then(|old| old.renewal_id.as_deref());
         let order = order::place(account, &self.transport, self.name, replaced).await?;
-        let secret = OrderSecret { url: order.url().to_owned(), key: key.serialize_pem() };
+        let secret = OrderSecret {
+            url: order.url().to_owned(),
+            key: key.serialize_pem(),
+        };
         let stored_at = self.shared.config.keys.open_order(self.name);
         self.shared.require_no_history(&stored_at).await?;
-        self.commit(vec![txn::set(stored_at, to_json(&secret))]).await?;
+        self.commit(vec![txn::set(stored_at, to_json(&secret))])
+            .await?;
         Ok((order, key))
     }
 
     /// Returns when every running balancer answers the challenge.
     async fn share(&self, challenge: &OpenChallenge) -> Result<(), AcmeError> {
         let key = self.shared.config.keys.order(self.name);
-        self.commit(vec![lock(&key, to_json(challenge), self.session)]).await?;
+        self.commit(vec![lock(&key, to_json(challenge), self.session)])
+            .await?;
         let is_answered = |snapshot: &Option<Arc<Snapshot>>| {
-            snapshot.as_ref().is_some_and(|snapshot| snapshot.is_answered_by_all(&challenge.token))
+            snapshot
+                .as_ref()
+                .is_some_and(|snapshot| snapshot.is_answered_by_all(&challenge.token))
         };
         let mut snapshots = self.shared.snapshot.subscribe();
         // One balancer that is stuck must not let the certificates of all expire.
-        if timeout(ANSWERS_TIME_MAX, snapshots.wait_for(is_answered)).await.is_err() {
-            tracing::warn!(name = self.name, "not every load balancer has confirmed a challenge");
+        if timeout(ANSWERS_TIME_MAX, snapshots.wait_for(is_answered))
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                name = self.name,
+                "not every load balancer has confirmed a challenge"
+            );
         }
         Ok(())
     }
@@ -175,12 +223,19 @@ impl Attempt<'_> {
         secret: &CertificateSecret,
         issued: Issued,
     ) -> Result<(), AcmeError> {
-        let (keys, expires) = (&self.shared.config.keys, GoTime::from_unix_ms(issued.not_after_ms));
+        let (keys, expires) = (
+            &self.shared.config.keys,
+            GoTime::from_unix_ms(issued.not_after_ms),
+        );
         let (certificate, open_order) = (keys.certificate(self.name), keys.open_order(self.name));
         self.shared.require_no_history(&certificate).await?;
         self.shared.require_no_history(&open_order).await?;
         self.record.succeed(issued);
-        self.finish(vec![txn::set(certificate, to_json(secret)), txn::delete(open_order)]).await?;
+        self.finish(vec![
+            txn::set(certificate, to_json(secret)),
+            txn::delete(open_order),
+        ])
+        .await?;
         tracing::info!(name = self.name, %expires, "the CA has issued a certificate");
         Ok(())
     }
@@ -189,7 +244,11 @@ impl Attempt<'_> {
         let (last, mut ops) = (self.transport.last_response(), Vec::new());
         let retry_after_ms = last.retry_after_ms.unwrap_or_default();
         let ports = &self.shared.config.ports;
-        let context = AttemptContext { ports, was_early: self.early.is_some(), retry_after_ms };
+        let context = AttemptContext {
+            ports,
+            was_early: self.early.is_some(),
+            retry_after_ms,
+        };
         self.record.fail(error, context, wall_ms());
         let next_attempt = GoTime::from_unix_ms(self.record.retry_ms);
         tracing::warn!(name = self.name, %error, %next_attempt, "cannot get a certificate");
@@ -222,7 +281,10 @@ impl Attempt<'_> {
     }
 
     async fn commit(&self, mut ops: Vec<TxnOp>) -> Result<(), AcmeError> {
-        ops.insert(0, txn::check_session(self.shared.config.keys.order(self.name), self.session));
+        ops.insert(
+            0,
+            txn::check_session(self.shared.config.keys.order(self.name), self.session),
+        );
         self.shared.cluster.commit(&ops).await
     }
 }

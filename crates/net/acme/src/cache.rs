@@ -50,7 +50,9 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
     };
     store.change_certificates(&|all| {
         for (name, saved) in &found {
-            let held = all.get(name).filter(|held| held.directory == saved.directory);
+            let held = all
+                .get(name)
+                .filter(|held| held.directory == saved.directory);
             if held.is_none_or(|held| saved.is_newer_than(held)) {
                 all.insert(name.clone(), saved.clone());
             }
@@ -84,13 +86,19 @@ impl Cache {
     /// It leaves out expired certificates, so that a handshake waits for a valid one.
     fn open(path: PathBuf, directory: &str) -> (Cache, Certificates) {
         let read = |entry: fs::DirEntry| {
-            let name = entry.file_name().into_string().ok().filter(|name| is_dns_name(name))?;
+            let name = entry
+                .file_name()
+                .into_string()
+                .ok()
+                .filter(|name| is_dns_name(name))?;
             let json = private_file::read(&entry.path()).ok()??;
             Some((name, HeldCertificate::parse(&json, directory)?))
         };
         let entries = fs::read_dir(&path).into_iter().flatten().flatten();
         let mut found: Certificates = entries.filter_map(read).collect();
-        let saved = found.iter().map(|(name, held)| (name.clone(), SavedCopy::of(held)));
+        let saved = found
+            .iter()
+            .map(|(name, held)| (name.clone(), SavedCopy::of(held)));
         let saved = saved.collect();
         let now_s = now_s();
         found.retain(|_, held| now_s <= held.info().not_after_s);
@@ -100,7 +108,11 @@ impl Cache {
     fn save(&mut self, held: &Certificates) -> io::Result<()> {
         // This machine's clock may be wrong, so a file stays until a newer certificate shows that
         // it has expired for the CA too. One that cannot be removed is tried again next time.
-        let ca_time_s = held.values().map(|held| held.info().not_before_s).max().unwrap_or(0);
+        let ca_time_s = held
+            .values()
+            .map(|held| held.info().not_before_s)
+            .max()
+            .unwrap_or(0);
         self.saved.retain(|name, copy| {
             let is_obsolete = !held.contains_key(name) && copy.not_after_s < ca_time_s;
             !(is_obsolete && remove(&self.path.join(name)))
@@ -108,7 +120,10 @@ impl Cache {
         for (name, held) in held {
             let copy = SavedCopy::of(held);
             if self.saved.get(name) != Some(&copy) {
-                DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+                DirBuilder::new()
+                    .recursive(true)
+                    .mode(0o700)
+                    .create(&self.path)?;
                 private_file::write(&self.path.join(name), &to_json(&held.secret))?;
                 self.saved.insert(name.clone(), copy);
             }
@@ -119,7 +134,10 @@ impl Cache {
 
 impl SavedCopy {
     fn of(held: &HeldCertificate) -> SavedCopy {
-        SavedCopy { serial: held.info().serial.clone(), not_after_s: held.info().not_after_s }
+        SavedCopy {
+            serial: held.info().serial.clone(),
+            not_after_s: held.info().not_after_s,
+        }
     }
 }
 
@@ -144,17 +162,29 @@ mod tests {
             params.not_after = date_time_ymd(year, 1, 1);
             let key = KeyPair::generate().unwrap();
             let chain = params.self_signed(&key).unwrap().pem();
-            let secret = CertificateSecret { chain, key: key.serialize_pem() };
-            (name.to_owned(), HeldCertificate::parse(&to_json(&secret), "ca").unwrap())
+            let secret = CertificateSecret {
+                chain,
+                key: key.serialize_pem(),
+            };
+            (
+                name.to_owned(),
+                HeldCertificate::parse(&to_json(&secret), "ca").unwrap(),
+            )
         };
         let both = Certificates::from_iter([("old.test", 2001), ("new.test", 3001)].map(held));
         Cache::open(path.clone(), "ca").0.save(&both).unwrap();
         let (mut cache, found) = Cache::open(path.clone(), "ca");
         assert_eq!(Vec::from_iter(found.keys()), ["new.test"]);
         cache.save(&Certificates::default()).unwrap();
-        assert_eq!(["old.test", "new.test"].map(|name| path.join(name).exists()), [true, true]);
+        assert_eq!(
+            ["old.test", "new.test"].map(|name| path.join(name).exists()),
+            [true, true]
+        );
         cache.save(&found).unwrap();
-        assert_eq!(["old.test", "new.test"].map(|name| path.join(name).exists()), [false, true]);
+        assert_eq!(
+            ["old.test", "new.test"].map(|name| path.join(name).exists()),
+            [false, true]
+        );
         fs::remove_dir_all(path).unwrap();
     }
 }

@@ -19,7 +19,10 @@ pub(crate) struct Responder {
 
 impl Responder {
     pub fn new(store: Arc<Store>) -> Responder {
-        Responder { store, open: Vec::new() }
+        Responder {
+            store,
+            open: Vec::new(),
+        }
     }
 
     /// Answers exactly the challenges of the snapshot from now on.
@@ -32,7 +35,11 @@ impl Responder {
             self.open = open;
         }
         Presence {
-            tokens: self.open.iter().map(|(_, challenge)| challenge.token.clone()).collect(),
+            tokens: self
+                .open
+                .iter()
+                .map(|(_, challenge)| challenge.token.clone())
+                .collect(),
         }
     }
 }
@@ -45,11 +52,21 @@ impl Drop for Responder {
 
 fn answers(open: &[(String, OpenChallenge)]) -> Answers {
     let mut answers = Answers::default();
-    for (name, OpenChallenge { kind, token, answer }) in open.iter().cloned() {
+    for (
+        name,
+        OpenChallenge {
+            kind,
+            token,
+            answer,
+        },
+    ) in open.iter().cloned()
+    {
         match kind {
             ChallengeKind::Http01 => answers.by_token.extend([(token, answer)]),
             ChallengeKind::TlsAlpn01 => {
-                answers.by_name.extend(certificate(&name, &answer).map(|key| (name, key)));
+                answers
+                    .by_name
+                    .extend(certificate(&name, &answer).map(|key| (name, key)));
             }
         }
     }
@@ -60,10 +77,18 @@ fn answers(open: &[(String, OpenChallenge)]) -> Answers {
 fn certificate(name: &str, answer: &str) -> Option<Arc<CertifiedKey>> {
     let mut params = CertificateParams::new([name.to_owned()]).ok()?;
     let hash = digest(&SHA256, answer.as_bytes());
-    params.custom_extensions.push(CustomExtension::new_acme_identifier(hash.as_ref()));
+    params
+        .custom_extensions
+        .push(CustomExtension::new_acme_identifier(hash.as_ref()));
     let key = KeyPair::generate().ok()?;
     let certificate = params.self_signed(&key).ok()?;
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-    let key = tribune_client::tls::provider().key_provider.load_private_key(key).ok()?;
-    Some(Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key)))
+    let key = tribune_client::tls::provider()
+        .key_provider
+        .load_private_key(key)
+        .ok()?;
+    Some(Arc::new(CertifiedKey::new(
+        vec![certificate.der().clone()],
+        key,
+    )))
 }

@@ -33,21 +33,40 @@ pub(crate) struct Config {
 
 impl Config {
     pub fn read(settings: &Settings) -> Result<Option<Config>, AcmeError> {
-        let Some(acme) = &settings.tls.acme else { return Ok(None) };
-        let key_file = acme.external_account.iter().map(|account| &account.key_file);
+        let Some(acme) = &settings.tls.acme else {
+            return Ok(None);
+        };
+        let key_file = acme
+            .external_account
+            .iter()
+            .map(|account| &account.key_file);
         let files = acme.ca_file.iter().chain(key_file);
-        let files = files.map(|file| (file.clone(), FileStamp::of(file))).collect();
+        let files = files
+            .map(|file| (file.clone(), FileStamp::of(file)))
+            .collect();
         let ca_file = acme.ca_file.as_ref().map(PathBuf::from);
-        let trusted = Credentials::load(&TlsFiles { ca_file, ..TlsFiles::default() })
-            .map_err(|error| invalid("ca_file", format!("cannot be used: {error}")))?;
-        let listeners = settings.listeners.iter().filter(|listener| !listener.is_tcp);
+        let trusted = Credentials::load(&TlsFiles {
+            ca_file,
+            ..TlsFiles::default()
+        })
+        .map_err(|error| invalid("ca_file", format!("cannot be used: {error}")))?;
+        let listeners = settings
+            .listeners
+            .iter()
+            .filter(|listener| !listener.is_tcp);
         Ok(Some(Config {
             directory: acme.directory.clone(),
             email: acme.email.clone(),
             trusted: Arc::new(trusted),
-            external_account: acme.external_account.as_ref().map(read_account).transpose()?,
+            external_account: acme
+                .external_account
+                .as_ref()
+                .map(read_account)
+                .transpose()?,
             challenges: challenges(acme.challenge, &settings.listeners)?,
-            ports: listeners.map(|listener| listener.address.port()).collect_set(),
+            ports: listeners
+                .map(|listener| listener.address.port())
+                .collect_set(),
             keys: Keys::new(&acme.key_prefix, &acme.directory),
             new_names_max: acme.max_new_certificates as usize,
             files,
@@ -55,7 +74,9 @@ impl Config {
     }
 
     pub fn has_current_files(&self) -> bool {
-        self.files.iter().all(|(file, stamp)| FileStamp::of(file) == *stamp)
+        self.files
+            .iter()
+            .all(|(file, stamp)| FileStamp::of(file) == *stamp)
     }
 }
 
@@ -64,11 +85,14 @@ fn challenges(
     chosen: Option<Challenge>,
     listeners: &[Listener],
 ) -> Result<Vec<ChallengeKind>, AcmeError> {
-    let has_http = listeners.iter().any(|listener| !listener.is_tcp && !listener.has_tls);
+    let has_http = listeners
+        .iter()
+        .any(|listener| !listener.is_tcp && !listener.has_tls);
     match (chosen, has_http) {
-        (Some(Challenge::Http01), false) => {
-            Err(invalid("challenge", "is http-01, which needs a listener without TLS".to_owned()))
-        }
+        (Some(Challenge::Http01), false) => Err(invalid(
+            "challenge",
+            "is http-01, which needs a listener without TLS".to_owned(),
+        )),
         (Some(Challenge::Http01), true) => Ok(vec![ChallengeKind::Http01]),
         (Some(Challenge::TlsAlpn01), _) | (None, false) => Ok(vec![ChallengeKind::TlsAlpn01]),
         (None, true) => Ok(vec![ChallengeKind::Http01, ChallengeKind::TlsAlpn01]),
@@ -85,8 +109,15 @@ fn read_account(account: &ExternalAccount) -> Result<ExternalAccountKey, AcmeErr
 
 /// CAs hand out keys in either alphabet of Base64, with or without padding.
 fn decode_key(text: &str) -> Option<Vec<u8>> {
-    let text = text.trim().trim_end_matches('=').replace('+', "-").replace('/', "_");
-    BASE64_URL_SAFE_NO_PAD.decode(text).ok().filter(|key| !key.is_empty())
+    let text = text
+        .trim()
+        .trim_end_matches('=')
+        .replace('+', "-")
+        .replace('/', "_");
+    BASE64_URL_SAFE_NO_PAD
+        .decode(text)
+        .ok()
+        .filter(|key| !key.is_empty())
 }
 
 fn invalid(key: &'static str, reason: String) -> AcmeError {
@@ -125,13 +156,21 @@ mod tests {
     fn the_listeners_decide_which_challenges_are_tried() {
         let listener = |has_tls| {
             let address = ([127, 0, 0, 1], 1).into();
-            Listener { name: String::new(), address, is_tcp: false, has_tls }
+            Listener {
+                name: String::new(),
+                address,
+                is_tcp: false,
+                has_tls,
+            }
         };
         let (both, https) = ([listener(false), listener(true)], [listener(true)]);
         let [http, alpn] = [ChallengeKind::Http01, ChallengeKind::TlsAlpn01];
         assert_eq!(challenges(None, &both), Ok(vec![http, alpn]));
         assert_eq!(challenges(None, &https), Ok(vec![alpn]));
-        assert_eq!(challenges(Some(Challenge::TlsAlpn01), &both), Ok(vec![alpn]));
+        assert_eq!(
+            challenges(Some(Challenge::TlsAlpn01), &both),
+            Ok(vec![alpn])
+        );
         assert!(challenges(Some(Challenge::Http01), &https).is_err());
     }
 }

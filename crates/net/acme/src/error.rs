@@ -33,7 +33,10 @@ pub enum AcmeError {
     #[error("the CA refuses: {0}")]
     Refusal(String),
     #[error("the CA cannot validate the name by {challenge}: {reason}")]
-    Validation { challenge: ChallengeKind, reason: String },
+    Validation {
+        challenge: ChallengeKind,
+        reason: String,
+    },
     #[error("the balancers have placed as many orders as the CA allows for now")]
     OrderLimit,
     #[error("the balancers have reached acme.max_new_certificates for this week")]

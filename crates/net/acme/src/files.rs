@@ -23,13 +23,20 @@ impl FileReporter {
         owner: String,
         files: impl Fn() -> Vec<CertificateFile> + Send + 'static,
     ) -> FileReporter {
-        FileReporter(Reporter::start(report_key(cluster), FILES_PAUSE, move |key| {
-            let now_s = now_s();
-            report(
-                key,
-                files().into_iter().filter_map(|file| file.trouble(&owner, now_s)).collect(),
-            );
-        }))
+        FileReporter(Reporter::start(
+            report_key(cluster),
+            FILES_PAUSE,
+            move |key| {
+                let now_s = now_s();
+                report(
+                    key,
+                    files()
+                        .into_iter()
+                        .filter_map(|file| file.trouble(&owner, now_s))
+                        .collect(),
+                );
+            },
+        ))
     }
 
     /// Withdraws the report.
@@ -51,7 +58,9 @@ pub struct CertificateFile {
 
 impl CertificateFile {
     pub fn of_store(store: &CertificateStore) -> Vec<CertificateFile> {
-        let file = |FileStatus { path, info, error, .. }| {
+        let file = |FileStatus {
+                        path, info, error, ..
+                    }| {
             let validity = info.map(|info| info.not_before_s..info.not_after_s);
             CertificateFile {
                 path: path.display().to_string(),
@@ -64,13 +73,22 @@ impl CertificateFile {
     }
 
     fn trouble(self, owner: &str, now_s: i64) -> Option<CertificateTrouble> {
-        let is_ending = self.validity.as_ref().is_some_and(|validity| is_near_end(validity, now_s));
-        let note = if self.needs_signal { ", which reads it again only on SIGHUP" } else { "" };
+        let is_ending = self
+            .validity
+            .as_ref()
+            .is_some_and(|validity| is_near_end(validity, now_s));
+        let note = if self.needs_signal {
+            ", which reads it again only on SIGHUP"
+        } else {
+            ""
+        };
         let unchanged = || format!("nobody has replaced this file of {owner}{note}");
         Some(CertificateTrouble {
             cause: self.error.or_else(|| is_ending.then(unchanged))?,
             name: self.path,
-            expires: self.validity.map(|validity| GoTime::from_unix_secs(validity.end)),
+            expires: self
+                .validity
+                .map(|validity| GoTime::from_unix_secs(validity.end)),
         })
     }
 }
@@ -85,13 +103,22 @@ mod tests {
     fn a_file_is_reported_near_its_end_or_with_an_error() {
         let cause = |life_days: i64, left_days: i64, error: Option<&str>| {
             let (validity, error) = (Some(-life_days * DAY_S..0), error.map(str::to_owned));
-            let file =
-                CertificateFile { path: "a.pem".to_owned(), validity, error, needs_signal: false };
-            file.trouble("the balancer at :443", -left_days * DAY_S).map(|trouble| trouble.cause)
+            let file = CertificateFile {
+                path: "a.pem".to_owned(),
+                validity,
+                error,
+                needs_signal: false,
+            };
+            file.trouble("the balancer at :443", -left_days * DAY_S)
+                .map(|trouble| trouble.cause)
         };
         assert_eq!([cause(365, 31, None), cause(8, 3, None)], [None, None]);
         for (life_days, left_days) in [(365, 30), (8, 2), (8, -1)] {
-            assert!(cause(life_days, left_days, None).unwrap().ends_with("at :443"));
+            assert!(
+                cause(life_days, left_days, None)
+                    .unwrap()
+                    .ends_with("at :443")
+            );
         }
         assert_eq!(cause(365, 300, Some("not PEM")).unwrap(), "not PEM");
     }

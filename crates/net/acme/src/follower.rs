@@ -12,17 +12,25 @@ use crate::snapshot::Snapshot;
 /// Never returns. While the cluster does not answer, the last snapshot stays.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut responder = Responder::new(shared.store.clone());
-    shared.presence.set(Some(to_json(&responder.follow(&Snapshot::default()))));
+    shared
+        .presence
+        .set(Some(to_json(&responder.follow(&Snapshot::default()))));
     // A balancer that starts while there is no leader still gets its certificates.
     let (folder, mut index, mut consistency) = (shared.config.keys.state(), 0, Consistency::Any);
     loop {
         match shared.cluster.list(&folder, index, consistency).await {
             Ok((pairs, new_index)) => {
                 // A lagging server would keep a blocking query from seeing the newest state.
-                index = if consistency == Consistency::Any { 0 } else { new_index.max(1) };
+                index = if consistency == Consistency::Any {
+                    0
+                } else {
+                    new_index.max(1)
+                };
                 consistency = Consistency::Newest;
                 let snapshot = Snapshot::parse(&folder, pairs);
-                shared.presence.set(Some(to_json(&responder.follow(&snapshot))));
+                shared
+                    .presence
+                    .set(Some(to_json(&responder.follow(&snapshot))));
                 shared.snapshot.send_replace(Some(Arc::new(snapshot)));
             }
             Err(error) => {

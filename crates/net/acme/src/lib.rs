@@ -66,7 +66,9 @@ impl Acme {
         cluster: Cluster,
         data_dir: Option<&Path>,
     ) -> Result<Option<Acme>, AcmeError> {
-        let Some(config) = Config::read(settings)? else { return Ok(None) };
+        let Some(config) = Config::read(settings)? else {
+            return Ok(None);
+        };
         store.begin_loading();
         let shared = Arc::new(Shared::start(config, store, cluster));
         let mut tasks = JoinSet::new();

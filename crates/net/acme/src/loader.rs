@@ -75,15 +75,24 @@ async fn settle_all(
     }
     // A balancer that cannot write only loads what the snapshot lists.
     let can_write = shared.presence.holding().borrow().session().is_some();
-    let mut open = differences(shared, snapshot, &wanted.filter(|_| can_write).unwrap_or_default());
+    let mut open = differences(
+        shared,
+        snapshot,
+        &wanted.filter(|_| can_write).unwrap_or_default(),
+    );
     settled.retain(|name, difference| open.get(name) == Some(difference));
     open.retain(|name, _| !settled.contains_key(name));
     let (mut open, mut outcome) = (open.into_iter().peekable(), Ok(()));
     while open.peek().is_some() {
-        let batch = open.by_ref().take(READS_AT_ONCE_MAX).map(|(name, difference)| async move {
-            let record = snapshot.names.get(&name).cloned().unwrap_or_default();
-            settle(shared, &name, record, difference.is_wanted).await.map(|()| (name, difference))
-        });
+        let batch = open
+            .by_ref()
+            .take(READS_AT_ONCE_MAX)
+            .map(|(name, difference)| async move {
+                let record = snapshot.names.get(&name).cloned().unwrap_or_default();
+                settle(shared, &name, record, difference.is_wanted)
+                    .await
+                    .map(|()| (name, difference))
+            });
         for result in join_all(batch).await {
             match result {
                 Ok((name, difference)) => {
@@ -106,8 +115,16 @@ fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
     let stays = |name: &String, held: &HeldCertificate| {
         now_s <= held.info().not_after_s || wanted.contains(name)
     };
-    if !shared.store.certificates.load().iter().all(|(name, held)| stays(name, held)) {
-        shared.store.change_certificates(&|all| all.retain(|name, held| stays(name, held)));
+    if !shared
+        .store
+        .certificates
+        .load()
+        .iter()
+        .all(|(name, held)| stays(name, held))
+    {
+        shared
+            .store
+            .change_certificates(&|all| all.retain(|name, held| stays(name, held)));
     }
 }
 
@@ -117,7 +134,9 @@ fn differences(
     wanted: &BTreeSet<String>,
 ) -> SortedMap<String, Difference> {
     let now_ms = wall_ms();
-    let unrecorded = wanted.iter().filter(|name| !snapshot.names.contains_key(*name));
+    let unrecorded = wanted
+        .iter()
+        .filter(|name| !snapshot.names.contains_key(*name));
     let difference = |name: &String| {
         let (record, is_wanted) = (snapshot.names.get(name), wanted.contains(name));
         let issued = record.and_then(|record| record.value.certificate.as_ref());
@@ -130,16 +149,31 @@ fn differences(
         let is_open = (recorded_serial != held_serial || may_have_key) && !is_useless;
         (is_open && is_dns_name(name)).then(|| {
             let (recorded_serial, held_serial) = (recorded_serial.cloned(), held_serial.cloned());
-            (name.clone(), Difference { recorded_serial, held_serial, is_wanted })
+            (
+                name.clone(),
+                Difference {
+                    recorded_serial,
+                    held_serial,
+                    is_wanted,
+                },
+            )
         })
     };
-    snapshot.names.keys().chain(unrecorded).filter_map(difference).collect()
+    snapshot
+        .names
+        .keys()
+        .chain(unrecorded)
+        .filter_map(difference)
+        .collect()
 }
 
 async fn settle(
     shared: &Shared,
     name: &str,
-    Versioned { value: record, index }: Versioned<NameRecord>,
+    Versioned {
+        value: record,
+        index,
+    }: Versioned<NameRecord>,
     is_wanted: bool,
 ) -> Result<(), AcmeError> {
     let expected = record.certificate.as_ref().map(|issued| &issued.serial);
@@ -151,17 +185,39 @@ async fn settle(
     if let Some(found) = &found
         && !held.is_some_and(|held| held.is_newer_than(found))
     {
-        shared.store.change_certificates(&|all| drop(all.insert(name.to_owned(), found.clone())));
+        shared
+            .store
+            .change_certificates(&|all| drop(all.insert(name.to_owned(), found.clone())));
         return Ok(());
     }
-    if !is_wanted || write_back(shared, name, Versioned { value: &record, index }).await? {
+    if !is_wanted
+        || write_back(
+            shared,
+            name,
+            Versioned {
+                value: &record,
+                index,
+            },
+        )
+        .await?
+    {
         return Ok(());
     }
     if found.is_none() && expected.is_some() {
-        let lost = NameRecord { certificate: None, has_lost_key: true, ..record };
+        let lost = NameRecord {
+            certificate: None,
+            has_lost_key: true,
+            ..record
+        };
         let key = shared.config.keys.name(name);
-        shared.cluster.commit(&[txn::cas(key, to_json(&lost), index)]).await?;
-        tracing::warn!(name, "the key of a certificate is missing or damaged: ordering it again");
+        shared
+            .cluster
+            .commit(&[txn::cas(key, to_json(&lost), index)])
+            .await?;
+        tracing::warn!(
+            name,
+            "the key of a certificate is missing or damaged: ordering it again"
+        );
     }
     Ok(())
 }
@@ -178,11 +234,16 @@ pub(crate) async fn write_back(
         return Ok(false);
     };
     let stored = read(shared, name, Consistency::Newest).await?;
-    if stored.value.is_some_and(|stored| !held.is_newer_than(&stored)) {
+    if stored
+        .value
+        .is_some_and(|stored| !held.is_newer_than(&stored))
+    {
         return Ok(false);
     }
     // Its renewal is planned as if it had arrived at the start of its life.
-    let start_ms = u64::try_from(held.info().not_before_s).unwrap_or_default().saturating_mul(1000);
+    let start_ms = u64::try_from(held.info().not_before_s)
+        .unwrap_or_default()
+        .saturating_mul(1000);
     let mut new = record.value.clone();
     new.succeed(order::describe(&held.secret, start_ms)?);
     let keys = &shared.config.keys;
@@ -192,7 +253,10 @@ pub(crate) async fn write_back(
         txn::cas(keys.name(name), to_json(&new), record.index),
     ];
     shared.cluster.commit(&ops).await?;
-    tracing::info!(name, "stored a certificate again, since the cluster had an older one or none");
+    tracing::info!(
+        name,
+        "stored a certificate again, since the cluster had an older one or none"
+    );
     Ok(true)
 }
 
@@ -202,7 +266,10 @@ async fn read(
     name: &str,
     consistency: Consistency,
 ) -> Result<Versioned<Option<Arc<HeldCertificate>>>, AcmeError> {
-    let pair = shared.cluster.read(&shared.config.keys.certificate(name), consistency).await?;
+    let pair = shared
+        .cluster
+        .read(&shared.config.keys.certificate(name), consistency)
+        .await?;
     Ok(pair.map_or_else(Versioned::default, |pair| Versioned {
         value: HeldCertificate::parse(&pair.value.0, &shared.config.directory),
         index: pair.modify_index,
@@ -224,13 +291,23 @@ mod tests {
     async fn a_handshake_waits_for_a_cluster_that_fails_but_not_for_one_that_refuses() {
         for (status, expected_s) in [(500, 10), (403, 0)] {
             let cluster = Cluster::new(move |_| async move {
-                Ok(Fetched { status, index: 0, is_filtered: false, body: "".into() })
+                Ok(Fetched {
+                    status,
+                    index: 0,
+                    is_filtered: false,
+                    body: "".into(),
+                })
             });
             let store = Store::attach(&Arc::default());
             store.begin_loading();
             let shared = Arc::new(Shared::start(Config::example(), store.clone(), cluster));
-            let names = [("a.test".to_owned(), Versioned::default())].into_iter().collect();
-            shared.snapshot.send_replace(Some(Arc::new(Snapshot { names, ..Snapshot::default() })));
+            let names = [("a.test".to_owned(), Versioned::default())]
+                .into_iter()
+                .collect();
+            shared.snapshot.send_replace(Some(Arc::new(Snapshot {
+                names,
+                ..Snapshot::default()
+            })));
             let began = Instant::now();
             tokio::select! {
                 () = run(shared) => {}

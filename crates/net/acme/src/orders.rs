@@ -30,8 +30,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut running = TaskSet::default();
     let mut busy = BTreeSet::<String>::new();
     let clock = Clock::start();
-    let mut observations =
-        Observations { ports: shared.config.ports.clone(), ..Observations::default() };
+    let mut observations = Observations {
+        ports: shared.config.ports.clone(),
+        ..Observations::default()
+    };
     loop {
         let snapshot = snapshots.borrow_and_update().clone();
         let session = holdings.borrow_and_update().session().map(str::to_owned);
@@ -57,7 +59,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                     let record = snapshot.names.get(name);
                     let early =
                         record.and_then(|record| observations.early_retry(name, &record.value));
-                    let job = Job { step, name: name.to_owned(), snapshot, session, early };
+                    let job = Job {
+                        step,
+                        name: name.to_owned(),
+                        snapshot,
+                        session,
+                        early,
+                    };
                     running.spawn(boxed(job.run(shared.clone())));
                 }
             }
@@ -77,8 +85,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
-    let waiting =
-        snapshot.names.iter().filter(|(_, record)| record.value.validations.awaits_visit());
+    let waiting = snapshot
+        .names
+        .iter()
+        .filter(|(_, record)| record.value.validations.awaits_visit());
     waiting.map(|(name, _)| name.as_str()).collect_set()
 }
 
@@ -96,7 +106,12 @@ impl Job {
     /// Returns the name.
     async fn run(self, shared: Arc<Shared>) -> String {
         let mut snapshots = shared.snapshot.subscribe();
-        let record = self.snapshot.names.get(&self.name).cloned().unwrap_or_default();
+        let record = self
+            .snapshot
+            .names
+            .get(&self.name)
+            .cloned()
+            .unwrap_or_default();
         let outcome = match self.step {
             Step::Renew | Step::Order => {
                 attempt::run(&shared, &self.name, record, self.early, &self.session).await
@@ -118,7 +133,9 @@ impl Job {
             Ok(()) | Err(AcmeError::Conflict(_)) => {
                 // The snapshot that planned this step would plan it again.
                 let is_newer = |newest: &Option<Arc<Snapshot>>| {
-                    newest.as_ref().is_some_and(|newest| !Arc::ptr_eq(newest, &self.snapshot))
+                    newest
+                        .as_ref()
+                        .is_some_and(|newest| !Arc::ptr_eq(newest, &self.snapshot))
                 };
                 drop(timeout(RETRY_PAUSE, snapshots.wait_for(is_newer)).await);
             }
@@ -132,12 +149,22 @@ impl Job {
 
     /// The first write makes sure that only one balancer asks.
     async fn ask(&self, shared: &Shared, record: Versioned<NameRecord>) -> Result<(), AcmeError> {
-        let (key, Versioned { value: mut record, index }) =
-            (shared.config.keys.name(&self.name), record);
-        let Some(issued) = &mut record.certificate else { return Ok(()) };
+        let (
+            key,
+            Versioned {
+                value: mut record,
+                index,
+            },
+        ) = (shared.config.keys.name(&self.name), record);
+        let Some(issued) = &mut record.certificate else {
+            return Ok(());
+        };
         issued.note_question(None, wall_ms());
         let id = issued.renewal_id.clone();
-        shared.cluster.commit(&[txn::cas(&key, to_json(&record), index)]).await?;
+        shared
+            .cluster
+            .commit(&[txn::cas(&key, to_json(&record), index)])
+            .await?;
 
         let transport = Transport::new(shared.config.trusted.clone());
         let (directory, wanted_id) = (&shared.config.directory, id.as_deref().unwrap_or_default());
@@ -145,20 +172,32 @@ impl Job {
             return Ok(());
         };
         let pair = shared.cluster.read(&key, Consistency::Newest).await?;
-        let Versioned::<NameRecord> { value: mut record, index } =
-            Versioned::or_default(pair.as_ref());
+        let Versioned::<NameRecord> {
+            value: mut record,
+            index,
+        } = Versioned::or_default(pair.as_ref());
         let Some(issued) = record.certificate.as_mut().filter(|it| it.renewal_id == id) else {
             return Ok(());
         };
         issued.follow_window(window_ms);
         issued.note_question(transport.last_response().retry_after_ms, wall_ms());
-        shared.cluster.commit(&[txn::cas(&key, to_json(&record), index)]).await
+        shared
+            .cluster
+            .commit(&[txn::cas(&key, to_json(&record), index)])
+            .await
     }
 
     async fn unlock(&self, shared: &Shared) -> Result<(), AcmeError> {
         let key = shared.config.keys.order(&self.name);
-        let index = self.snapshot.orders.get(&self.name).map_or(0, |lock| lock.index);
-        shared.cluster.commit(&[txn::check_index(&key, index), txn::delete(&key)]).await
+        let index = self
+            .snapshot
+            .orders
+            .get(&self.name)
+            .map_or(0, |lock| lock.index);
+        shared
+            .cluster
+            .commit(&[txn::check_index(&key, index), txn::delete(&key)])
+            .await
     }
 
     async fn forget(
@@ -167,7 +206,10 @@ impl Job {
         record: Versioned<NameRecord>,
     ) -> Result<(), AcmeError> {
         let (keys, name, index) = (&shared.config.keys, &self.name, record.index);
-        let mut ops = vec![txn::check_index(keys.name(name), index), txn::delete(keys.name(name))];
+        let mut ops = vec![
+            txn::check_index(keys.name(name), index),
+            txn::delete(keys.name(name)),
+        ];
         for key in [keys.certificate(name), keys.open_order(name)] {
             shared.require_no_history(&key).await?;
             ops.push(txn::delete(key));

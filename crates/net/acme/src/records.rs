@@ -23,11 +23,21 @@ pub(crate) struct Keys {
 impl Keys {
     /// Each CA has its own folder, so that a test CA's certificates are replaced after a switch.
     pub fn new(prefix: &str, directory: &str) -> Keys {
-        let host = directory.split('/').nth(2).unwrap_or_default().rsplit('@').next();
+        let host = directory
+            .split('/')
+            .nth(2)
+            .unwrap_or_default()
+            .rsplit('@')
+            .next();
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '.';
-        let host = host.unwrap_or_default().replace(|letter| !is_plain(letter), "-");
+        let host = host
+            .unwrap_or_default()
+            .replace(|letter| !is_plain(letter), "-");
         let folder = format!("{prefix}{host}-{:08x}/", short_hash(directory));
-        Keys { prefix: prefix.to_owned(), folder }
+        Keys {
+            prefix: prefix.to_owned(),
+            folder,
+        }
     }
 
     pub fn state(&self) -> String {
@@ -83,7 +93,10 @@ pub(crate) struct Versioned<T> {
 impl<T: DeserializeOwned + Default> Versioned<T> {
     pub fn or_default(pair: Option<&KvPair>) -> Versioned<T> {
         let value = pair.and_then(|pair| serde_json::from_slice(&pair.value.0).ok());
-        Versioned { value: value.unwrap_or_default(), index: pair.map_or(0, |it| it.modify_index) }
+        Versioned {
+            value: value.unwrap_or_default(),
+            index: pair.map_or(0, |it| it.modify_index),
+        }
     }
 }
 

@@ -25,8 +25,13 @@ impl Reporter {
         cluster: Cluster,
         mut examine: impl FnMut() -> Option<RoutingReport> + Send + 'static,
     ) -> Reporter {
-        let key = held_report(cluster, "report the trouble with its routes to `tribune status`");
-        Reporter::start(key, ROUTING_PAUSE, move |key| key.set(examine().as_ref().map(to_json)))
+        let key = held_report(
+            cluster,
+            "report the trouble with its routes to `tribune status`",
+        );
+        Reporter::start(key, ROUTING_PAUSE, move |key| {
+            key.set(examine().as_ref().map(to_json))
+        })
     }
 
     pub(crate) fn start(

@@ -58,7 +58,13 @@ impl Shared {
     /// The names that no file covers.
     pub fn wanted(&self) -> Option<BTreeSet<String>> {
         let names = self.names.borrow().clone()?;
-        Some(names.iter().filter(|name| !self.store.has_file_for(name)).cloned().collect_set())
+        Some(
+            names
+                .iter()
+                .filter(|name| !self.store.has_file_for(name))
+                .cloned()
+                .collect_set(),
+        )
     }
 
     pub async fn require_no_history(&self, key: &str) -> Result<(), AcmeError> {
@@ -81,10 +87,17 @@ impl Shared {
         let (key, mut attempts) = (self.config.keys.ledger(), 0);
         loop {
             let pair = self.cluster.read(&key, Consistency::Newest).await?;
-            let Versioned { value: mut ledger, index } = Versioned::or_default(pair.as_ref());
+            let Versioned {
+                value: mut ledger,
+                index,
+            } = Versioned::or_default(pair.as_ref());
             change(&mut ledger)?;
             attempts += 1;
-            match self.cluster.commit(&[txn::cas(&key, to_json(&ledger), index)]).await {
+            match self
+                .cluster
+                .commit(&[txn::cas(&key, to_json(&ledger), index)])
+                .await
+            {
                 Err(AcmeError::Conflict(_)) if attempts < LEDGER_ATTEMPTS_MAX => {}
                 outcome => return outcome,
             }

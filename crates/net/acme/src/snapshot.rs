@@ -24,15 +24,26 @@ impl Snapshot {
             let is_held = !pair.session.is_empty();
             match path.split_once('/').unwrap_or((path, "")) {
                 ("names", name) => {
-                    snapshot.names.insert(name.to_owned(), Versioned::or_default(Some(&pair)));
+                    snapshot
+                        .names
+                        .insert(name.to_owned(), Versioned::or_default(Some(&pair)));
                 }
                 ("orders", name) if is_held => {
-                    let Versioned { value: challenge, index } = Versioned::or_default(Some(&pair));
-                    let lock = OrderLock { session: pair.session.clone(), index, challenge };
+                    let Versioned {
+                        value: challenge,
+                        index,
+                    } = Versioned::or_default(Some(&pair));
+                    let lock = OrderLock {
+                        session: pair.session.clone(),
+                        index,
+                        challenge,
+                    };
                     snapshot.orders.insert(name.to_owned(), lock);
                 }
                 ("balancers", _) if is_held => {
-                    snapshot.balancers.push(Versioned::or_default(Some(&pair)).value);
+                    snapshot
+                        .balancers
+                        .push(Versioned::or_default(Some(&pair)).value);
                 }
                 ("ledger", "") => snapshot.ledger = Versioned::or_default(Some(&pair)).value,
                 _ => {}
@@ -45,7 +56,10 @@ impl Snapshot {
     pub fn is_answered_by_all(&self, token: &str) -> bool {
         let mut open = self.orders.values().flat_map(|lock| &lock.challenge);
         open.any(|challenge| challenge.token == token)
-            && self.balancers.iter().all(|balancer| balancer.tokens.contains(token))
+            && self
+                .balancers
+                .iter()
+                .all(|balancer| balancer.tokens.contains(token))
     }
 }
 
@@ -75,7 +89,11 @@ mod tests {
 
     #[test]
     fn a_challenge_waits_for_every_running_balancer() {
-        let order = ("orders/a.test", "1", r#"{"Kind": "http-01", "Token": "t", "Answer": "t.k"}"#);
+        let order = (
+            "orders/a.test",
+            "1",
+            r#"{"Kind": "http-01", "Token": "t", "Answer": "t.k"}"#,
+        );
         let ready = ("balancers/1", "1", r#"{"Tokens": ["t"]}"#);
         assert!(snapshot(&[order, ready]).is_answered_by_all("t"));
         assert!(!snapshot(&[order, ready, ("balancers/2", "2", "{}")]).is_answered_by_all("t"));

@@ -43,9 +43,17 @@ pub(crate) fn of_all(shared: &Shared) -> Vec<CertificateStatus> {
         let held = shared.store.held(&name, &shared.config.directory);
         let served_until = held.map(|held| GoTime::from_unix_secs(held.info().not_after_s));
         let status = of_name(name, &snapshot, obstacle.as_ref(), names_max, now_ms);
-        CertificateStatus { expires: served_until.or(status.expires), ..status }
+        CertificateStatus {
+            expires: served_until.or(status.expires),
+            ..status
+        }
     };
-    shared.wanted().unwrap_or_default().into_iter().map(status).collect()
+    shared
+        .wanted()
+        .unwrap_or_default()
+        .into_iter()
+        .map(status)
+        .collect()
 }
 
 /// `obstacle` keeps this balancer from ordering anything.
@@ -58,14 +66,26 @@ fn of_name(
 ) -> CertificateStatus {
     let record = snapshot.names.get(&name).map(|record| &record.value);
     let issued = record.and_then(|record| record.certificate.as_ref());
-    let next = next_order(&name, snapshot, &Observations::default(), new_names_max, now_ms);
+    let next = next_order(
+        &name,
+        snapshot,
+        &Observations::default(),
+        new_names_max,
+        now_ms,
+    );
     let is_ordering = snapshot.orders.contains_key(&name);
     let is_due = !is_ordering && next.at_ms <= now_ms;
-    let last_error = record.map(|record| &record.error).filter(|error| !error.is_empty());
+    let last_error = record
+        .map(|record| &record.error)
+        .filter(|error| !error.is_empty());
     let is_overdue = issued.is_some_and(|issued| issued.is_overdue(now_ms));
     let problem = (obstacle.filter(|_| is_due).map(ToString::to_string))
         .or_else(|| last_error.cloned())
-        .or_else(|| next.hold.filter(|_| !is_ordering).map(|hold| hold.reason.to_string()))
+        .or_else(|| {
+            next.hold
+                .filter(|_| !is_ordering)
+                .map(|hold| hold.reason.to_string())
+        })
         .or_else(|| is_overdue.then(|| "its renewal is overdue".to_owned()));
     CertificateStatus {
         expires: issued.map(|issued| GoTime::from_unix_ms(issued.not_after_ms)),
@@ -79,10 +99,22 @@ fn of_name(
 /// Never returns.
 pub(crate) async fn keep_reporting(shared: Arc<Shared>) {
     loop {
-        let trouble = |CertificateStatus { name, expires, problem, .. }| {
-            Some(CertificateTrouble { name, expires, cause: problem? })
+        let trouble = |CertificateStatus {
+                           name,
+                           expires,
+                           problem,
+                           ..
+                       }| {
+            Some(CertificateTrouble {
+                name,
+                expires,
+                cause: problem?,
+            })
         };
-        report(&shared.report, of_all(&shared).into_iter().filter_map(trouble).collect());
+        report(
+            &shared.report,
+            of_all(&shared).into_iter().filter_map(trouble).collect(),
+        );
         sleep(REPORT_PAUSE).await;
     }
 }
@@ -92,7 +124,12 @@ pub(crate) fn report_key(cluster: Cluster) -> HeldKey {
 }
 
 pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
-    HeldKey::start(cluster, REPORT_PREFIX.to_owned(), purpose, REPORT_RETRY_PAUSE_MAX)
+    HeldKey::start(
+        cluster,
+        REPORT_PREFIX.to_owned(),
+        purpose,
+        REPORT_RETRY_PAUSE_MAX,
+    )
 }
 
 /// Without trouble, the balancer has no report and no session for one.
@@ -114,14 +151,30 @@ mod tests {
     fn a_certificate_has_a_problem_only_once_its_renewal_does_not_work() {
         let problem = |error: &str, obstacle: Option<AcmeError>, now_ms| {
             let certificate = Some(Issued::new(String::new(), 0..900, None, 0));
-            let value = NameRecord { certificate, error: error.into(), ..NameRecord::default() };
-            let names = [("a".to_owned(), Versioned { value, index: 1 })].into_iter().collect();
-            let snapshot = Snapshot { names, ..Snapshot::default() };
+            let value = NameRecord {
+                certificate,
+                error: error.into(),
+                ..NameRecord::default()
+            };
+            let names = [("a".to_owned(), Versioned { value, index: 1 })]
+                .into_iter()
+                .collect();
+            let snapshot = Snapshot {
+                names,
+                ..Snapshot::default()
+            };
             of_name("a".to_owned(), &snapshot, obstacle.as_ref(), 1, now_ms).problem
         };
         let denied = || Some(AcmeError::Denied("more".to_owned()));
-        assert_eq!([problem("", denied(), 599), problem("", None, 749)], [None, None]);
-        assert!(problem("", denied(), 600).unwrap().contains("token needs more"));
+        assert_eq!(
+            [problem("", denied(), 599), problem("", None, 749)],
+            [None, None]
+        );
+        assert!(
+            problem("", denied(), 600)
+                .unwrap()
+                .contains("token needs more")
+        );
         assert_eq!(problem("refused", None, 600).unwrap(), "refused");
         assert_eq!(problem("", None, 750).unwrap(), "its renewal is overdue");
     }
@@ -131,7 +184,14 @@ mod tests {
         let (asked, mut requests) = tokio::sync::mpsc::unbounded_channel();
         let key = report_key(Cluster::new(move |_| {
             asked.send(tokio::time::Instant::now()).unwrap();
-            async { Ok(Fetched { status: 403, index: 0, is_filtered: false, body: "".into() }) }
+            async {
+                Ok(Fetched {
+                    status: 403,
+                    index: 0,
+                    is_filtered: false,
+                    body: "".into(),
+                })
+            }
         }));
         report(&key, vec![CertificateTrouble::default()]);
         let (mut last, mut pauses_s) = (requests.recv().await.unwrap(), Vec::new());

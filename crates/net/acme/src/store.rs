@@ -66,12 +66,18 @@ impl Store {
     }
 
     pub(crate) fn has_file_for(&self, name: &str) -> bool {
-        self.files.upgrade().is_some_and(|files| files.has_file_for(name))
+        self.files
+            .upgrade()
+            .is_some_and(|files| files.has_file_for(name))
     }
 
     /// The certificate for a name, unless it is from another CA, as after a reload.
     pub(crate) fn held(&self, name: &str, directory: &str) -> Option<Arc<HeldCertificate>> {
-        self.certificates.load().get(name).filter(|held| held.directory == directory).cloned()
+        self.certificates
+            .load()
+            .get(name)
+            .filter(|held| held.directory == directory)
+            .cloned()
     }
 
     pub(crate) fn change_certificates(&self, change: &dyn Fn(&mut Certificates)) {
@@ -88,11 +94,13 @@ impl Store {
     }
 
     pub(crate) fn begin_loading(&self) {
-        self.loading_until.send_replace(Some(Instant::now() + LOADING_TIME_MAX));
+        self.loading_until
+            .send_replace(Some(Instant::now() + LOADING_TIME_MAX));
     }
 
     pub(crate) fn end_loading(&self) {
-        self.loading_until.send_if_modified(|until| until.take().is_some());
+        self.loading_until
+            .send_if_modified(|until| until.take().is_some());
     }
 }
 
@@ -110,7 +118,9 @@ impl Issuer for Store {
     fn wait_for<'a>(&'a self, server_name: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut changes = self.changes();
-            let Some(until) = *changes.borrow() else { return };
+            let Some(until) = *changes.borrow() else {
+                return;
+            };
             let is_over = |until: &Option<Instant>| {
                 until.is_none() || self.certificate(server_name).is_some()
             };
@@ -119,7 +129,11 @@ impl Issuer for Store {
     }
 
     fn challenge_certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>> {
-        self.answers.load().by_name.get(&*plain_name(server_name)).cloned()
+        self.answers
+            .load()
+            .by_name
+            .get(&*plain_name(server_name))
+            .cloned()
     }
 }
 
@@ -136,7 +150,11 @@ impl HeldCertificate {
     pub fn parse(json: &[u8], directory: &str) -> Option<Arc<HeldCertificate>> {
         let secret = serde_json::from_slice(json).ok()?;
         let certificate = Certificate::parse(&secret)?;
-        Some(Arc::new(HeldCertificate { certificate, secret, directory: directory.to_owned() }))
+        Some(Arc::new(HeldCertificate {
+            certificate,
+            secret,
+            directory: directory.to_owned(),
+        }))
     }
 
     pub fn info(&self) -> &CertificateInfo {
@@ -197,8 +215,10 @@ mod tests {
             tokio::join!(wait, later).0.as_secs()
         };
         let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
-        let secret =
-            CertificateSecret { chain: made.cert.pem(), key: made.signing_key.serialize_pem() };
+        let secret = CertificateSecret {
+            chain: made.cert.pem(),
+            key: made.signing_key.serialize_pem(),
+        };
         let held = HeldCertificate::parse(&crate::cluster::to_json(&secret), "ca").unwrap();
         let add =
             || store.change_certificates(&|all| drop(all.insert("a.test".into(), held.clone())));
@@ -226,15 +246,20 @@ mod tests {
     #[test]
     fn adding_a_certificate_does_not_copy_the_others() {
         let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
-        let secret =
-            CertificateSecret { chain: made.cert.pem(), key: made.signing_key.serialize_pem() };
+        let secret = CertificateSecret {
+            chain: made.cert.pem(),
+            key: made.signing_key.serialize_pem(),
+        };
         let held = HeldCertificate::parse(&crate::cluster::to_json(&secret), "ca").unwrap();
         let store = Store::attach(&Arc::default());
         let names = (0..5000).map(|number| (format!("{number}.test"), held.clone()));
         store.change_certificates(&|all| all.extend(names.clone()));
         let (earlier, count) = (store.certificates.load_full(), Arc::strong_count(&held));
         store.change_certificates(&|all| drop(all.insert("new.test".to_owned(), held.clone())));
-        assert_eq!((earlier.len(), store.certificates.load().len()), (5000, 5001));
+        assert_eq!(
+            (earlier.len(), store.certificates.load().len()),
+            (5000, 5001)
+        );
         assert!(Arc::strong_count(&held) - count < 200);
     }
 }

@@ -21,7 +21,10 @@ struct Minute {
 
 impl Default for Minute {
     fn default() -> Minute {
-        Minute { number: AtomicU64::new(0), buckets: [const { AtomicU32::new(0) }; BUCKETS] }
+        Minute {
+            number: AtomicU64::new(0),
+            buckets: [const { AtomicU32::new(0) }; BUCKETS],
+        }
     }
 }
 
@@ -33,7 +36,10 @@ impl Latencies {
         let minute = if number.is_multiple_of(2) { even } else { odd };
         // At the change of the minute, a time of another thread may be lost.
         if minute.number.load(Relaxed) != number && minute.number.swap(number, Relaxed) != number {
-            minute.buckets.iter().for_each(|bucket| bucket.store(0, Relaxed));
+            minute
+                .buckets
+                .iter()
+                .for_each(|bucket| bucket.store(0, Relaxed));
         }
         if let Some(bucket) = minute.buckets.get(bucket_of(time)) {
             bucket.fetch_add(1, Relaxed);
@@ -91,10 +97,15 @@ mod tests {
         for us in
             (0..100).chain((7..26).flat_map(|power| [(1 << power) - 1, 1 << power, 3 << power]))
         {
-            let (time, end) =
-                (Duration::from_micros(us), end_of(bucket_of(Duration::from_micros(us))));
+            let (time, end) = (
+                Duration::from_micros(us),
+                end_of(bucket_of(Duration::from_micros(us))),
+            );
             let us_max = us + us / 8 + 1;
-            assert!(time < end && end <= Duration::from_micros(us_max), "{time:?} {end:?}");
+            assert!(
+                time < end && end <= Duration::from_micros(us_max),
+                "{time:?} {end:?}"
+            );
         }
         assert_eq!(bucket_of(Duration::MAX), BUCKETS - 1);
     }
@@ -104,15 +115,26 @@ mod tests {
         let latencies = Latencies::default();
         let ms = Duration::from_millis;
         assert_eq!(latencies.p50_and_p99(ms(0)), [Duration::ZERO; 2]);
-        assert!(latencies.0.get().is_none(), "an instance without requests needs no buckets");
+        assert!(
+            latencies.0.get().is_none(),
+            "an instance without requests needs no buckets"
+        );
         for number in 1..=100 {
             latencies.add(ms(number), ms(59_000));
         }
         let [p50, p99] = latencies.p50_and_p99(ms(61_000));
-        assert!(p50 >= ms(50) && p50 < ms(57) && p99 >= ms(99) && p99 < ms(112), "{p50:?} {p99:?}");
+        assert!(
+            p50 >= ms(50) && p50 < ms(57) && p99 >= ms(99) && p99 < ms(112),
+            "{p50:?} {p99:?}"
+        );
         latencies.add(ms(1), ms(61_000));
         assert!(latencies.p50_and_p99(ms(61_000))[0] > ms(40));
-        assert_eq!(latencies.p50_and_p99(ms(121_000)).map(|time| time.as_millis()), [1, 1]);
+        assert_eq!(
+            latencies
+                .p50_and_p99(ms(121_000))
+                .map(|time| time.as_millis()),
+            [1, 1]
+        );
         assert_eq!(latencies.p50_and_p99(ms(300_000)), [Duration::ZERO; 2]);
     }
 }

@@ -63,22 +63,62 @@ type Field<T> = fn(&mut Limits) -> &mut T;
 /// Each with whether it may be zero.
 const TIMES: [(&str, Field<Duration>, bool); 8] = [
     ("idle_timeout", |limits| &mut limits.idle_timeout, false),
-    ("instance_idle_timeout", |limits| &mut limits.instance_idle_timeout, true),
-    ("dead_peer_timeout", |limits| &mut limits.dead_peer_timeout, false),
+    (
+        "instance_idle_timeout",
+        |limits| &mut limits.instance_idle_timeout,
+        true,
+    ),
+    (
+        "dead_peer_timeout",
+        |limits| &mut limits.dead_peer_timeout,
+        false,
+    ),
     ("send_timeout", |limits| &mut limits.send_timeout, true),
-    ("half_close_timeout", |limits| &mut limits.half_close_timeout, true),
-    ("continue_timeout", |limits| &mut limits.continue_timeout, true),
-    ("handshake_timeout", |limits| &mut limits.handshake_timeout, false),
-    ("discard_timeout", |limits| &mut limits.discard_timeout, true),
+    (
+        "half_close_timeout",
+        |limits| &mut limits.half_close_timeout,
+        true,
+    ),
+    (
+        "continue_timeout",
+        |limits| &mut limits.continue_timeout,
+        true,
+    ),
+    (
+        "handshake_timeout",
+        |limits| &mut limits.handshake_timeout,
+        false,
+    ),
+    (
+        "discard_timeout",
+        |limits| &mut limits.discard_timeout,
+        true,
+    ),
 ];
 
 const COUNTS: [(&str, Field<u32>, RangeInclusive<u32>); 6] = [
-    ("max_connections", |limits| &mut limits.max_connections, 1..=10_000_000),
+    (
+        "max_connections",
+        |limits| &mut limits.max_connections,
+        1..=10_000_000,
+    ),
     ("max_streams", |limits| &mut limits.max_streams, 1..=16_384),
     ("max_headers", |limits| &mut limits.max_headers, 10..=10_000),
-    ("max_header_bytes", |limits| &mut limits.max_header_bytes, 8 << 10..=8 << 20),
-    ("max_retry_bytes", |limits| &mut limits.max_retry_bytes, 0..=64 << 20),
-    ("stream_window_bytes", |limits| &mut limits.stream_window_bytes, 65_535..=16 << 20),
+    (
+        "max_header_bytes",
+        |limits| &mut limits.max_header_bytes,
+        8 << 10..=8 << 20,
+    ),
+    (
+        "max_retry_bytes",
+        |limits| &mut limits.max_retry_bytes,
+        0..=64 << 20,
+    ),
+    (
+        "stream_window_bytes",
+        |limits| &mut limits.stream_window_bytes,
+        65_535..=16 << 20,
+    ),
 ];
 
 /// Source: RFC 9113, section 6.9.1.
@@ -124,9 +164,12 @@ impl Limits {
     pub fn set_time(&mut self, name: &str, time: Option<Duration>) -> Result<(), LimitError> {
         let found = TIMES.into_iter().find(|(known, ..)| *known == name);
         let (_, field, may_be_zero) = found.ok_or(LimitError::Unknown)?;
-        let time = time.filter(|time| *time <= TIME_MAX).ok_or(LimitError::Time)?;
-        *field(self) =
-            Some(time).filter(|time| may_be_zero || !time.is_zero()).ok_or(LimitError::Zero)?;
+        let time = time
+            .filter(|time| *time <= TIME_MAX)
+            .ok_or(LimitError::Time)?;
+        *field(self) = Some(time)
+            .filter(|time| may_be_zero || !time.is_zero())
+            .ok_or(LimitError::Zero)?;
         Ok(())
     }
 
@@ -138,8 +181,9 @@ impl Limits {
         let found = COUNTS.into_iter().find(|(known, ..)| *known == name);
         let (_, field, range) = found.ok_or(LimitError::Unknown)?;
         let count = count.and_then(|count| u32::try_from(count).ok());
-        *field(self) =
-            count.filter(|count| range.contains(count)).ok_or(LimitError::Count(range))?;
+        *field(self) = count
+            .filter(|count| range.contains(count))
+            .ok_or(LimitError::Count(range))?;
         Ok(())
     }
 
@@ -149,7 +193,8 @@ impl Limits {
 
     /// The streams on one connection. Their windows must all fit into that of the connection.
     pub fn streams_max(&self) -> u32 {
-        self.max_streams.min(WINDOW_BYTES_MAX / self.stream_window_bytes.max(1))
+        self.max_streams
+            .min(WINDOW_BYTES_MAX / self.stream_window_bytes.max(1))
     }
 
     /// Says so if another value than the given one counts.
@@ -166,6 +211,8 @@ impl Limits {
 /// # Errors
 /// If the text is neither.
 pub fn parse_network(text: &str) -> Result<IpNet, InvalidNetwork> {
-    let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+    let network = text
+        .parse()
+        .or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
     network.map_err(|_| InvalidNetwork(text.to_owned()))
 }

@@ -48,7 +48,10 @@ pub struct RequestLines {
 
 impl RequestLines {
     pub fn new(reader: Reader) -> RequestLines {
-        RequestLines { reader, ..RequestLines::default() }
+        RequestLines {
+            reader,
+            ..RequestLines::default()
+        }
     }
 
     /// What hyper is to read instead of the next bytes. None if it can read them as they are.
@@ -142,7 +145,10 @@ impl RequestLines {
     /// Works out what comes after the headers.
     fn after_header(&mut self, line: &[u8], is_cut: bool) {
         // Most headers are none of these.
-        if !matches!(line.first().map(u8::to_ascii_lowercase), Some(b'c' | b'e' | b't' | b'u')) {
+        if !matches!(
+            line.first().map(u8::to_ascii_lowercase),
+            Some(b'c' | b'e' | b't' | b'u')
+        ) {
             return;
         }
         let value_of = |name: &[u8]| {
@@ -156,7 +162,10 @@ impl RequestLines {
         self.has_expect = is_proxy && value_of(b"expect:").is_some_and(expects);
         self.next = match self.next {
             Place::Other => Place::Other,
-            next => match (value_of(b"content-length:"), value_of(b"transfer-encoding:")) {
+            next => match (
+                value_of(b"content-length:"),
+                value_of(b"transfer-encoding:"),
+            ) {
                 (Some(length), _) if next == Place::RequestLine => match number(length, 10) {
                     Some(0) => Place::RequestLine,
                     length => length.map_or(Place::Unknown, Place::Body),
@@ -215,7 +224,8 @@ const fn non_ascii_and(mut symbols: &[u8]) -> [bool; 256] {
 pub fn is_ignored_upgrade(protocols: &[u8]) -> bool {
     let mut names = protocols.split(|byte| *byte == b',');
     let begins = |name: &[u8], start: &[u8]| {
-        name.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start))
+        name.get(..start.len())
+            .is_some_and(|it| it.eq_ignore_ascii_case(start))
     };
     names.any(|name| begins(name.trim_ascii(), b"h2") || begins(name.trim_ascii(), b"tls/"))
 }
@@ -231,7 +241,9 @@ fn after_chunk_size(line: &[u8]) -> Place {
 }
 
 fn number(text: &[u8], radix: u32) -> Option<u64> {
-    let text = std::str::from_utf8(text).ok().filter(|text| !text.starts_with('+'))?;
+    let text = std::str::from_utf8(text)
+        .ok()
+        .filter(|text| !text.starts_with('+'))?;
     u64::from_str_radix(text, radix).ok()
 }
 
@@ -257,12 +269,17 @@ mod tests {
     fn read(bytes: &[u8], part_bytes: usize) -> Vec<u8> {
         let mut lines = RequestLines::default();
         let parts = bytes.chunks(part_bytes);
-        parts.flat_map(|part| lines.encode(part).unwrap_or_else(|| part.to_vec())).collect()
+        parts
+            .flat_map(|part| lines.encode(part).unwrap_or_else(|| part.to_vec()))
+            .collect()
     }
 
     #[test]
     fn only_targets_of_requests_change_however_they_are_cut() {
-        let get = ("GET /<a>?q={\"b\":1} HTTP/1.1\r\n", "GET /%3Ca%3E?q={%22b%22:1} HTTP/1.1\r\n");
+        let get = (
+            "GET /<a>?q={\"b\":1} HTTP/1.1\r\n",
+            "GET /%3Ca%3E?q={%22b%22:1} HTTP/1.1\r\n",
+        );
         let others = [
             "X-Quoted: \"<a>\"\r\n\r\n",
             "Content-Length: 9\r\n\r\nGET /\"\r\n\r\n",
@@ -300,7 +317,10 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_utf8_are_encoded() {
-        assert_eq!(read(b"GET /\xe9 HTTP/1.0\r\n\r\n", 99), b"GET /%E9 HTTP/1.0\r\n\r\n");
+        assert_eq!(
+            read(b"GET /\xe9 HTTP/1.0\r\n\r\n", 99),
+            b"GET /%E9 HTTP/1.0\r\n\r\n"
+        );
     }
 
     #[test]

@@ -12,7 +12,9 @@ pub struct RetryBudget {
 
 impl Default for RetryBudget {
     fn default() -> RetryBudget {
-        RetryBudget { saved: AtomicU64::new(SAVED_MAX) }
+        RetryBudget {
+            saved: AtomicU64::new(SAVED_MAX),
+        }
     }
 }
 

@@ -55,7 +55,10 @@ pub fn destination<'a>(
     } else {
         (service_of(sent), None)
     };
-    Ok(Destination { service: service.ok_or(RouteError::NoService)?, path })
+    Ok(Destination {
+        service: service.ok_or(RouteError::NoService)?,
+        path,
+    })
 }
 
 fn is_for(route: &Route, host: &str) -> bool {
@@ -119,17 +122,31 @@ mod tests {
             ("[::1]:8080", "/", None),
             ("", "/", None),
         ] {
-            assert_eq!(service_of(&settings, host, path).as_deref(), expected, "{host}{path}");
+            assert_eq!(
+                service_of(&settings, host, path).as_deref(),
+                expected,
+                "{host}{path}"
+            );
         }
-        let settings = LoadBalancer { service: "web".to_owned(), ..LoadBalancer::default() };
+        let settings = LoadBalancer {
+            service: "web".to_owned(),
+            ..LoadBalancer::default()
+        };
         assert_eq!(service_of(&settings, "any", "/").as_deref(), Some("web"));
     }
 
     #[test]
     fn no_spelling_of_a_path_gets_past_a_route() {
-        let routes =
-            vec![Route { path: "/admin".into(), service: "closed".into(), ..Route::default() }];
-        let settings = LoadBalancer { service: "site".into(), routes, ..LoadBalancer::default() };
+        let routes = vec![Route {
+            path: "/admin".into(),
+            service: "closed".into(),
+            ..Route::default()
+        }];
+        let settings = LoadBalancer {
+            service: "site".into(),
+            routes,
+            ..LoadBalancer::default()
+        };
         for (sent, expected) in [
             ("/a/../admin/", Ok(("closed", Some("/admin/")))),
             ("/%61dmin", Ok(("closed", Some("/admin")))),
@@ -146,7 +163,13 @@ mod tests {
             });
             assert_eq!(destination(&settings, "web", sent), expected, "{sent}");
         }
-        let settings = LoadBalancer { routes: Vec::new(), ..settings };
-        assert_eq!(destination(&settings, "web", "//a/../b").unwrap().path, None);
+        let settings = LoadBalancer {
+            routes: Vec::new(),
+            ..settings
+        };
+        assert_eq!(
+            destination(&settings, "web", "//a/../b").unwrap().path,
+            None
+        );
     }
 }

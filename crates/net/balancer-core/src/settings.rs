@@ -174,7 +174,12 @@ impl LoadBalancer {
     /// The first setting that cannot be used.
     pub fn parse(block: &Value) -> Result<LoadBalancer, SettingsError> {
         let (mut block, mut limits) = (block.clone(), Limits::default());
-        let mut take = |name| block.as_object_mut()?.shift_remove(name).map(|value| (name, value));
+        let mut take = |name| {
+            block
+                .as_object_mut()?
+                .shift_remove(name)
+                .map(|value| (name, value))
+        };
         for (name, value) in Limits::time_names().filter_map(&mut take) {
             let set = limits.set_time(name, with_unit(&value).map(GoDuration::to_std));
             set.map_err(|why| SettingsError::Limit(name, why))?;
@@ -184,7 +189,10 @@ impl LoadBalancer {
                 .set_count(name, value.as_u64())
                 .map_err(|why| SettingsError::Limit(name, why))?;
         }
-        if block.get("request_timeout").is_some_and(|time| with_unit(time).is_none()) {
+        if block
+            .get("request_timeout")
+            .is_some_and(|time| with_unit(time).is_none())
+        {
             return Err(SettingsError::Limit("request_timeout", LimitError::Time));
         }
         // These may be numbers of nanoseconds, but such a short one was meant as seconds.
@@ -198,10 +206,14 @@ impl LoadBalancer {
             let names = Limits::time_names().chain(Limits::count_names());
             let names = String::from_iter(names.map(|name| format!("`{name}`, ")));
             SettingsError::Block(
-                error.to_string().replace("one of `listen`", &format!("one of {names}`listen`")),
+                error
+                    .to_string()
+                    .replace("one of `listen`", &format!("one of {names}`listen`")),
             )
         })?;
-        settings.check().map(|_| LoadBalancer { limits, ..settings })
+        settings
+            .check()
+            .map(|_| LoadBalancer { limits, ..settings })
     }
 
     /// Checks the settings, and returns the address to listen on.
@@ -225,7 +237,10 @@ impl LoadBalancer {
         }
         for (name, is_set) in [
             ("instance_ca_file", !self.instance_ca_file.is_empty()),
-            ("instance_server_name", !self.instance_server_name.is_empty()),
+            (
+                "instance_server_name",
+                !self.instance_server_name.is_empty(),
+            ),
             ("instance_skip_verify", self.instance_skip_verify),
         ] {
             if is_set && !self.instance_tls {
@@ -234,16 +249,24 @@ impl LoadBalancer {
         }
         for (name, is_zero) in [
             ("connect_timeout", self.connect_timeout <= GoDuration::ZERO),
-            ("response_timeout", self.response_timeout <= GoDuration::ZERO),
+            (
+                "response_timeout",
+                self.response_timeout <= GoDuration::ZERO,
+            ),
             ("max_requests", self.max_requests == 0),
         ] {
             if is_zero {
                 return Err(SettingsError::Zero(name));
             }
         }
-        let every = self.listen.strip_prefix(':').map(|port| format!("[::]:{port}"));
+        let every = self
+            .listen
+            .strip_prefix(':')
+            .map(|port| format!("[::]:{port}"));
         let address = every.as_ref().unwrap_or(&self.listen);
-        address.parse().map_err(|_| SettingsError::Listen(self.listen.clone()))
+        address
+            .parse()
+            .map_err(|_| SettingsError::Listen(self.listen.clone()))
     }
 
     /// The settings for selecting an instance. `own_place` says where this machine is.
@@ -260,7 +283,11 @@ impl LoadBalancer {
     /// The tags and the filter for a service.
     pub fn selected(&self, service: &str) -> (&[String], &str) {
         let is_of_route = service != self.service && self.service != BY_HOST;
-        if is_of_route { (&[], "") } else { (&self.tags, &self.filter) }
+        if is_of_route {
+            (&[], "")
+        } else {
+            (&self.tags, &self.filter)
+        }
     }
 
     /// The watch that follows the instances of a service, as the keys of a block `watches`.
@@ -277,13 +304,19 @@ impl LoadBalancer {
     }
 
     pub fn trusts(&self, client: IpAddr) -> bool {
-        self.trusted_proxies.iter().any(|trusted| trusted.contains(&client))
+        self.trusted_proxies
+            .iter()
+            .any(|trusted| trusted.contains(&client))
     }
 }
 
 /// A bare number would count as nanoseconds.
 fn with_unit(time: &Value) -> Option<GoDuration> {
-    let time = if *time == 0 { GoDuration::ZERO } else { time.as_str()?.parse().ok()? };
+    let time = if *time == 0 {
+        GoDuration::ZERO
+    } else {
+        time.as_str()?.parse().ok()?
+    };
     (time >= GoDuration::ZERO).then_some(time)
 }
 
@@ -291,7 +324,10 @@ fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<IpNet>, D::Error>
     let read = |text: String| {
         parse_network(&text).map_err(|why| D::Error::custom(format!("trusted_proxies: {why}")))
     };
-    Vec::<String>::deserialize(input)?.into_iter().map(read).collect()
+    Vec::<String>::deserialize(input)?
+        .into_iter()
+        .map(read)
+        .collect()
 }
 
 impl HashKey {
@@ -302,7 +338,9 @@ impl HashKey {
             HashKey::Client => None,
             HashKey::Header(name) => header(name),
             HashKey::Cookie(name) => header("cookie").and_then(|cookies| {
-                let mut cookies = cookies.split(';').filter_map(|cookie| cookie.split_once('='));
+                let mut cookies = cookies
+                    .split(';')
+                    .filter_map(|cookie| cookie.split_once('='));
                 let (_, value) = cookies.find(|(cookie, _)| cookie.trim() == name)?;
                 Some(value.trim().to_owned())
             }),
@@ -331,12 +369,18 @@ mod tests {
     fn check(json: &str) -> Result<String, String> {
         let settings = LoadBalancer::parse(&json.parse().unwrap());
         let settings = settings.map_err(|error| error.to_string())?;
-        settings.check().map(|address| address.to_string()).map_err(|error| error.to_string())
+        settings
+            .check()
+            .map(|address| address.to_string())
+            .map_err(|error| error.to_string())
     }
 
     #[test]
     fn settings_are_checked() {
-        assert_eq!(check(r#"{"service": "web", "listen": ":80"}"#).unwrap(), "[::]:80");
+        assert_eq!(
+            check(r#"{"service": "web", "listen": ":80"}"#).unwrap(),
+            "[::]:80"
+        );
         assert_eq!(
             check(r#"{"service": "web", "listen": "1.2.3.4:80", "trusted_proxies": ["::1"]}"#)
                 .unwrap(),
@@ -345,19 +389,52 @@ mod tests {
         for (json, expected) in [
             (r#"{"listen": ":80"}"#, "needs the name of a service"),
             (r#"{"service": "web"}"#, "listen = \"\": give a port"),
-            (r#"{"service": "web", "hash_on": "x"}"#, "hash_on = \"x\": must be client"),
-            (r#"{"service": "web", "hash_on": "cookie:x"}"#, "has no effect"),
-            (r#"{"service": "web", "max_requests": 0}"#, "max_requests must be greater than 0"),
-            (r#"{"service": "web", "key_file": "k"}"#, "needs both cert_file and key_file"),
-            (r#"{"service": "web", "instance_skip_verify": true}"#, "no effect without instance"),
-            (r#"{"service": "web", "trusted_proxies": ["x"]}"#, "trusted_proxies: \"x\" is no"),
-            (r#"{"service": "web", "max_streams": 0}"#, "max_streams must be a number from 1 to"),
-            (r#"{"service": "web", "idle_timeout": "0s"}"#, "idle_timeout must be a duration"),
-            (r#"{"service": "web", "send_timeout": "x"}"#, "send_timeout must be a duration"),
+            (
+                r#"{"service": "web", "hash_on": "x"}"#,
+                "hash_on = \"x\": must be client",
+            ),
+            (
+                r#"{"service": "web", "hash_on": "cookie:x"}"#,
+                "has no effect",
+            ),
+            (
+                r#"{"service": "web", "max_requests": 0}"#,
+                "max_requests must be greater than 0",
+            ),
+            (
+                r#"{"service": "web", "key_file": "k"}"#,
+                "needs both cert_file and key_file",
+            ),
+            (
+                r#"{"service": "web", "instance_skip_verify": true}"#,
+                "no effect without instance",
+            ),
+            (
+                r#"{"service": "web", "trusted_proxies": ["x"]}"#,
+                "trusted_proxies: \"x\" is no",
+            ),
+            (
+                r#"{"service": "web", "max_streams": 0}"#,
+                "max_streams must be a number from 1 to",
+            ),
+            (
+                r#"{"service": "web", "idle_timeout": "0s"}"#,
+                "idle_timeout must be a duration",
+            ),
+            (
+                r#"{"service": "web", "send_timeout": "x"}"#,
+                "send_timeout must be a duration",
+            ),
             (r#"{"service": "web", "idle_timeout": 600}"#, "with a unit"),
-            (r#"{"service": "web", "request_timeout": 30}"#, "with a unit"),
+            (
+                r#"{"service": "web", "request_timeout": 30}"#,
+                "with a unit",
+            ),
             (r#"{"service": "web", "connect_timeout": 5}"#, "with a unit"),
-            (r#"{"sevice": "web"}"#, "unknown field `sevice`, expected one of `idle_timeout`"),
+            (
+                r#"{"sevice": "web"}"#,
+                "unknown field `sevice`, expected one of `idle_timeout`",
+            ),
         ] {
             let error = check(json).unwrap_err();
             assert!(error.contains(expected), "{json}: {error}");
@@ -373,7 +450,10 @@ mod tests {
             _ => None,
         };
         let hash = |key: HashKey| key.hash(client, header);
-        assert_eq!(hash(HashKey::Header("x-user".into())), hash(HashKey::Cookie("user".into())));
+        assert_eq!(
+            hash(HashKey::Header("x-user".into())),
+            hash(HashKey::Cookie("user".into()))
+        );
         assert_eq!(hash(HashKey::Cookie("none".into())), hash(HashKey::Client));
         assert_ne!(hash(HashKey::Cookie("a".into())), hash(HashKey::Client));
     }

@@ -40,7 +40,10 @@ impl Instance {
     /// Reads a row of `health/service`. None if a check is critical. With a warning the instance
     /// has another weight.
     pub fn of(row: &CheckServiceNode) -> Option<Instance> {
-        let is_critical = row.checks.iter().any(|check| check.status == STATUS_CRITICAL);
+        let is_critical = row
+            .checks
+            .iter()
+            .any(|check| check.status == STATUS_CRITICAL);
         (!is_critical).then(|| Instance::of_any(row))
     }
 
@@ -56,14 +59,23 @@ impl Instance {
 
     /// An instance with a critical check, and why it gets no requests. None if it has no such one.
     pub fn critical(row: &CheckServiceNode) -> Option<(Instance, String)> {
-        let check = row.checks.iter().find(|check| check.status == STATUS_CRITICAL)?;
-        Some((Instance::of_any(row), format!("its check {} is critical", check.check_id)))
+        let check = row
+            .checks
+            .iter()
+            .find(|check| check.status == STATUS_CRITICAL)?;
+        Some((
+            Instance::of_any(row),
+            format!("its check {} is critical", check.check_id),
+        ))
     }
 
     /// True if the instance may work well, though a check is critical: only its agent does not
     /// answer, or has just started and not run the check yet.
     pub fn is_unchecked(row: &CheckServiceNode) -> bool {
-        let mut critical = row.checks.iter().filter(|check| check.status == STATUS_CRITICAL);
+        let mut critical = row
+            .checks
+            .iter()
+            .filter(|check| check.status == STATUS_CRITICAL);
         critical.all(|check| {
             let is_maintenance = check.check_id.starts_with('_');
             // Somebody has set this one to critical, and given no reason.
@@ -76,11 +88,20 @@ impl Instance {
 
     pub(crate) fn of_any(row: &CheckServiceNode) -> Instance {
         let (node, service) = (&row.node, &row.service);
-        let has_warning = row.checks.iter().any(|check| check.status != STATUS_PASSING);
+        let has_warning = row
+            .checks
+            .iter()
+            .any(|check| check.status != STATUS_PASSING);
         let weights = service.weights.unwrap_or(Weights::ONE);
-        let is_drained =
-            row.checks.iter().any(|check| check.check_id.starts_with(SERVICE_DRAIN_CHECK));
-        let weight = if has_warning { weights.warning } else { weights.passing };
+        let is_drained = row
+            .checks
+            .iter()
+            .any(|check| check.check_id.starts_with(SERVICE_DRAIN_CHECK));
+        let weight = if has_warning {
+            weights.warning
+        } else {
+            weights.passing
+        };
         let locality = service.locality.as_ref().or(node.locality.as_ref());
         Instance {
             id: id_of(row),
@@ -88,14 +109,21 @@ impl Instance {
             address: row.address(),
             weight: u32::try_from(weight).unwrap_or(1),
             is_drained,
-            region: locality.map(|locality| locality.region.clone()).unwrap_or_default(),
-            zone: locality.map(|locality| locality.zone.clone()).unwrap_or_default(),
+            region: locality
+                .map(|locality| locality.region.clone())
+                .unwrap_or_default(),
+            zone: locality
+                .map(|locality| locality.zone.clone())
+                .unwrap_or_default(),
         }
     }
 
     /// Returns the instance's id without the name of its node.
     pub(crate) fn service_id(&self) -> &str {
-        let id = self.id.strip_prefix(&*self.node).and_then(|id| id.strip_prefix('/'));
+        let id = self
+            .id
+            .strip_prefix(&*self.node)
+            .and_then(|id| id.strip_prefix('/'));
         id.unwrap_or(&self.id)
     }
 
@@ -111,7 +139,9 @@ impl Instance {
 
 /// True if the node of a row has an agent, and that answers.
 pub(crate) fn has_running_agent(row: &CheckServiceNode) -> bool {
-    row.checks.iter().any(|check| check.check_id == AGENT_CHECK && check.status != STATUS_CRITICAL)
+    row.checks
+        .iter()
+        .any(|check| check.check_id == AGENT_CHECK && check.status != STATUS_CRITICAL)
 }
 
 pub(crate) fn id_of(row: &CheckServiceNode) -> String {
@@ -173,8 +203,16 @@ pub enum RequestResult {
 impl Target {
     pub fn new(instance: Instance, since: Duration) -> Target {
         let [since_ms, out_since_ms] = [to_ms(since); 2].map(AtomicU64::new);
-        let outcomes = Outcomes { since_ms, out_since_ms, ..Outcomes::default() };
-        Target { instance, agent: AgentState::NoneOrFailed, outcomes: Arc::new(outcomes) }
+        let outcomes = Outcomes {
+            since_ms,
+            out_since_ms,
+            ..Outcomes::default()
+        };
+        Target {
+            instance,
+            agent: AgentState::NoneOrFailed,
+            outcomes: Arc::new(outcomes),
+        }
     }
 
     /// The same instance with a new weight or place. If it has moved, it is a new one.
@@ -185,7 +223,11 @@ impl Target {
         if instance.is_drained && !self.instance.is_drained {
             self.mark_out(now);
         }
-        Target { instance, agent: self.agent, outcomes: self.outcomes.clone() }
+        Target {
+            instance,
+            agent: self.agent,
+            outcomes: self.outcomes.clone(),
+        }
     }
 
     /// Shares what is known of another target from now on, if that has the same address.
@@ -265,7 +307,11 @@ impl Target {
 
     /// Remembers by which protocol it has worked.
     pub fn add_protocol(&self, is_http2: bool) {
-        let known = if is_http2 { &self.outcomes.has_http2 } else { &self.outcomes.has_http1 };
+        let known = if is_http2 {
+            &self.outcomes.has_http2
+        } else {
+            &self.outcomes.has_http1
+        };
         if !known.load(Relaxed) {
             known.store(true, Relaxed);
         }
@@ -281,17 +327,30 @@ impl Target {
     /// Remembers why it is ejected.
     pub fn set_reason(&self, reason: &str) {
         let reason = reason.chars().take(REASON_CHARS_MAX).collect();
-        *self.outcomes.reason.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+        *self
+            .outcomes
+            .reason
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
     /// What the balancer knows of the instance. `out` is why it gets no requests, if that does not
     /// follow from its own state.
     pub fn status(&self, open_max: u32, now: Duration, out: &str) -> BalancedInstance {
         let outcomes = &self.outcomes;
-        let left_ms = outcomes.ejected_until_ms.load(Relaxed).saturating_sub(to_ms(now));
+        let left_ms = outcomes
+            .ejected_until_ms
+            .load(Relaxed)
+            .saturating_sub(to_ms(now));
         let out = if left_ms > 0 {
-            let reason = outcomes.reason.lock().unwrap_or_else(PoisonError::into_inner);
-            format!("it failed, and gets requests again in {} s: {reason}", left_ms.div_ceil(1000))
+            let reason = outcomes
+                .reason
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            format!(
+                "it failed, and gets requests again in {} s: {reason}",
+                left_ms.div_ceil(1000)
+            )
         } else if self.open() >= open_max {
             "it has reached max_requests".to_owned()
         } else {
@@ -301,7 +360,12 @@ impl Target {
         let has_start = left_ms > 0 || self.instance.is_drained && !out.is_empty();
         BalancedInstance {
             out,
-            out_for: if has_start { self.out_for(now) } else { Duration::ZERO }.into(),
+            out_for: if has_start {
+                self.out_for(now)
+            } else {
+                Duration::ZERO
+            }
+            .into(),
             retry_in: Duration::from_millis(left_ms).into(),
             open: self.open(),
             requests: outcomes.requests.load(Relaxed),
@@ -356,21 +420,40 @@ mod tests {
     #[test]
     fn an_instance_that_fails_is_ejected_longer_each_time_until_it_works() {
         let target = Target::new(Instance::default(), Duration::ZERO);
-        assert_eq!(target.learn(RequestResult::Unreachable, SECOND), Some(SECOND));
-        assert_eq!(target.learn(RequestResult::Unreachable, SECOND), None, "it is ejected already");
+        assert_eq!(
+            target.learn(RequestResult::Unreachable, SECOND),
+            Some(SECOND)
+        );
+        assert_eq!(
+            target.learn(RequestResult::Unreachable, SECOND),
+            None,
+            "it is ejected already"
+        );
         assert!(target.is_ejected(SECOND) && !target.is_ejected(2 * SECOND));
-        assert_eq!(target.learn(RequestResult::Unreachable, 2 * SECOND), Some(2 * SECOND));
+        assert_eq!(
+            target.learn(RequestResult::Unreachable, 2 * SECOND),
+            Some(2 * SECOND)
+        );
         target.learn(RequestResult::Good, 5 * SECOND);
         for _ in 1..FAILURES_MAX {
             assert_eq!(target.learn(RequestResult::Failed, 5 * SECOND), None);
         }
-        assert_eq!(target.learn(RequestResult::Failed, 5 * SECOND), Some(SECOND));
+        assert_eq!(
+            target.learn(RequestResult::Failed, 5 * SECOND),
+            Some(SECOND)
+        );
         target.set_reason("refused");
         let status = target.status(1, 5 * SECOND, "");
         assert_eq!((status.requests, status.errors), (0, 8));
-        assert_eq!(status.out, "it failed, and gets requests again in 1 s: refused");
+        assert_eq!(
+            status.out,
+            "it failed, and gets requests again in 1 s: refused"
+        );
         let status = target.status(1, 5 * SECOND + SECOND / 4, "");
-        assert_eq!([status.out_for, status.retry_in], [SECOND / 4, SECOND * 3 / 4].map(Into::into));
+        assert_eq!(
+            [status.out_for, status.retry_in],
+            [SECOND / 4, SECOND * 3 / 4].map(Into::into)
+        );
         assert_eq!(target.status(1, 6 * SECOND, "").out, "");
     }
 

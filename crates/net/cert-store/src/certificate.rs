@@ -31,7 +31,11 @@ impl Certificate {
         if names.is_empty() {
             names.push(info.subject.to_ascii_lowercase());
         }
-        Ok(Certificate { key: key.into(), names, info })
+        Ok(Certificate {
+            key: key.into(),
+            names,
+            info,
+        })
     }
 
     pub fn is_valid_at(&self, now_s: i64) -> bool {
@@ -40,9 +44,13 @@ impl Certificate {
 }
 
 fn dns_names(leaf: &[u8]) -> Vec<String> {
-    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(leaf) else { return Vec::new() };
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(leaf) else {
+        return Vec::new();
+    };
     let extension = parsed.subject_alternative_name().ok().flatten();
-    let all = extension.iter().flat_map(|extension| &extension.value.general_names);
+    let all = extension
+        .iter()
+        .flat_map(|extension| &extension.value.general_names);
     let names = all.filter_map(|name| match name {
         GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
         _ => None,

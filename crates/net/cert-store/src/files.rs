@@ -86,14 +86,20 @@ impl Files {
     /// If one of `pairs` cannot be used, or the directory cannot be read. A bad file or
     /// directory in it only gets a warning, once the files are in use.
     pub fn load(&self) -> Result<LoadedFiles, StoreError> {
-        let mut loaded = LoadedFiles { directory: self.directory.clone(), ..Default::default() };
+        let mut loaded = LoadedFiles {
+            directory: self.directory.clone(),
+            ..Default::default()
+        };
         for pair in &self.pairs {
             let mut watched = WatchedPair::new(pair.clone());
             watched.read()?;
             loaded.named.push(watched);
         }
         for (cert_file, key_file) in loaded.list()? {
-            let mut watched = WatchedPair::new(FilePair { cert_file: cert_file.clone(), key_file });
+            let mut watched = WatchedPair::new(FilePair {
+                cert_file: cert_file.clone(),
+                key_file,
+            });
             watched.error = watched.read().err().map(|error| error.to_string());
             loaded.found.insert(cert_file, watched);
         }
@@ -133,18 +139,26 @@ impl LoadedFiles {
     }
 
     pub(crate) fn certificates(&self) -> Vec<Arc<Certificate>> {
-        self.all().filter_map(|watched| watched.certificate.clone()).collect()
+        self.all()
+            .filter_map(|watched| watched.certificate.clone())
+            .collect()
     }
 
     pub(crate) fn statuses(&self) -> Vec<FileStatus> {
-        let unreadable = self.directory.iter().filter(|_| self.directory_error.is_some());
+        let unreadable = self
+            .directory
+            .iter()
+            .filter(|_| self.directory_error.is_some());
         let of_directory = unreadable.map(|path| FileStatus {
             path: path.clone(),
             names: Vec::new(),
             info: None,
             error: self.directory_error.clone(),
         });
-        self.all().filter_map(WatchedPair::status).chain(of_directory).collect()
+        self.all()
+            .filter_map(WatchedPair::status)
+            .chain(of_directory)
+            .collect()
     }
 
     fn all(&self) -> impl Iterator<Item = &WatchedPair> {
@@ -153,20 +167,30 @@ impl LoadedFiles {
 
     /// The key file of each certificate file. It notes the directories that cannot be read.
     fn list(&mut self) -> Result<HashMap<PathBuf, PathBuf>, StoreError> {
-        let Some(directory) = &self.directory else { return Ok(HashMap::new()) };
+        let Some(directory) = &self.directory else {
+            return Ok(HashMap::new());
+        };
         let Listing { pairs, unreadable } = layout::list(directory)
             .map_err(|error| StoreError::Directory(directory.clone(), error))?;
         self.unreadable = unreadable.iter().map(|(path, _)| path.clone()).collect();
-        let first = unreadable.into_iter().min_by(|(one, _), (other, _)| one.cmp(other));
+        let first = unreadable
+            .into_iter()
+            .min_by(|(one, _), (other, _)| one.cmp(other));
         let first = first.map(|(path, error)| StoreError::Directory(path, error));
         self.directory_error = first.as_ref().map(StoreError::to_string);
         Ok(pairs)
     }
 
     fn warn_if_new(&self, earlier_error: Option<&str>) {
-        if let Some(error) = self.directory_error.as_deref().filter(|it| Some(*it) != earlier_error)
+        if let Some(error) = self
+            .directory_error
+            .as_deref()
+            .filter(|it| Some(*it) != earlier_error)
         {
-            tracing::warn!(error, "the certificates that were found earlier stay in use");
+            tracing::warn!(
+                error,
+                "the certificates that were found earlier stay in use"
+            );
         }
     }
 
@@ -178,7 +202,9 @@ impl LoadedFiles {
         }
         self.warn_if_new(earlier_error.as_deref());
         let mut has_changed = self.directory_error != earlier_error;
-        let Ok(listed) = listed else { return has_changed };
+        let Ok(listed) = listed else {
+            return has_changed;
+        };
         self.found.retain(|path, watched| {
             // The check that first misses a file only notes that.
             let is_gone = !listed.contains_key(path)
@@ -191,8 +217,14 @@ impl LoadedFiles {
             !is_gone
         });
         for (cert_file, key_file) in listed {
-            let pair = FilePair { cert_file: cert_file.clone(), key_file };
-            let new = || WatchedPair { seen: Stamps::MISSING, ..WatchedPair::new(pair.clone()) };
+            let pair = FilePair {
+                cert_file: cert_file.clone(),
+                key_file,
+            };
+            let new = || WatchedPair {
+                seen: Stamps::MISSING,
+                ..WatchedPair::new(pair.clone())
+            };
             let watched = self.found.entry(cert_file).or_insert_with(new);
             watched.pair = pair;
         }
@@ -202,7 +234,13 @@ impl LoadedFiles {
 
 impl WatchedPair {
     fn new(pair: FilePair) -> WatchedPair {
-        WatchedPair { seen: Stamps::of(&pair), pair, certificate: None, error: None, read: None }
+        WatchedPair {
+            seen: Stamps::of(&pair),
+            pair,
+            certificate: None,
+            error: None,
+            read: None,
+        }
     }
 
     fn read(&mut self) -> Result<(), StoreError> {
@@ -244,7 +282,9 @@ impl WatchedPair {
         let in_use = self.certificate.as_deref();
         self.read.is_some().then(|| FileStatus {
             path: self.pair.cert_file.clone(),
-            names: in_use.map(|certificate| certificate.names.clone()).unwrap_or_default(),
+            names: in_use
+                .map(|certificate| certificate.names.clone())
+                .unwrap_or_default(),
             info: in_use.map(|certificate| certificate.info.clone()),
             error: self.error.clone(),
         })
@@ -252,13 +292,20 @@ impl WatchedPair {
 }
 
 impl Stamps {
-    const MISSING: Stamps = Stamps { certificate: None, key: None };
+    const MISSING: Stamps = Stamps {
+        certificate: None,
+        key: None,
+    };
 
     fn of(pair: &FilePair) -> Stamps {
-        Stamps { certificate: FileStamp::of(&pair.cert_file), key: FileStamp::of(&pair.key_file) }
+        Stamps {
+            certificate: FileStamp::of(&pair.cert_file),
+            key: FileStamp::of(&pair.key_file),
+        }
     }
 }
 
 fn is_in_any(file: &Path, directories: &HashSet<PathBuf>) -> bool {
-    file.parent().is_some_and(|parent| directories.contains(parent))
+    file.parent()
+        .is_some_and(|parent| directories.contains(parent))
 }

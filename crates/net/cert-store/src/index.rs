@@ -36,9 +36,15 @@ impl Index {
         // A signature with RSA costs about thirty times as much as one with a curve.
         ranked.order_by_key(|certificate| {
             let is_rsa = certificate.key.key.algorithm() == SignatureAlgorithm::RSA;
-            (is_rsa, Reverse((certificate.info.not_before_s, certificate.info.not_after_s)))
+            (
+                is_rsa,
+                Reverse((certificate.info.not_before_s, certificate.info.not_after_s)),
+            )
         });
-        let mut index = Index { all, ..Index::default() };
+        let mut index = Index {
+            all,
+            ..Index::default()
+        };
         for certificate in ranked {
             for name in &certificate.names {
                 let list = match name.strip_prefix("*.") {
@@ -54,19 +60,31 @@ impl Index {
     /// Certificates with the whole name come first, and then wildcards for its first label.
     pub fn covering(&self, name: &str) -> impl Iterator<Item = &Arc<Certificate>> + use<'_> {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
-        let wildcards = name.split_once('.').and_then(|(_, parent)| self.by_parent.get(parent));
-        [self.by_name.get(&name), wildcards].into_iter().flatten().flatten()
+        let wildcards = name
+            .split_once('.')
+            .and_then(|(_, parent)| self.by_parent.get(parent));
+        [self.by_name.get(&name), wildcards]
+            .into_iter()
+            .flatten()
+            .flatten()
     }
 
     pub fn valid(&self, name: &str, wanted: Wanted<'_>) -> Option<Arc<CertifiedKey>> {
-        let found = self.covering(name).find(|certificate| wanted.accepts(certificate));
+        let found = self
+            .covering(name)
+            .find(|certificate| wanted.accepts(certificate));
         found.map(|certificate| certificate.key.clone())
     }
 
     /// The first one that fits, or else the very first.
     pub fn fallback(&self, wanted: Wanted<'_>) -> Option<Arc<CertifiedKey>> {
-        let fitting = self.all.iter().find(|certificate| wanted.accepts(certificate));
-        fitting.or(self.all.first()).map(|certificate| certificate.key.clone())
+        let fitting = self
+            .all
+            .iter()
+            .find(|certificate| wanted.accepts(certificate));
+        fitting
+            .or(self.all.first())
+            .map(|certificate| certificate.key.clone())
     }
 }
 

@@ -56,7 +56,10 @@ fn add_pairs(
     }
     for name in &files {
         if let Some(key) = key_of(name, &files) {
-            pairs.insert(directory.join(from_latin1(name)), directory.join(from_latin1(&key)));
+            pairs.insert(
+                directory.join(from_latin1(name)),
+                directory.join(from_latin1(&key)),
+            );
         }
     }
     Ok(directories)
@@ -69,7 +72,9 @@ fn to_latin1(name: &OsStr) -> String {
 
 /// The reverse of [`to_latin1`].
 fn from_latin1(characters: &str) -> OsString {
-    let bytes = characters.chars().filter_map(|character| u8::try_from(character).ok());
+    let bytes = characters
+        .chars()
+        .filter_map(|character| u8::try_from(character).ok());
     OsString::from_vec(bytes.collect())
 }
 
@@ -90,7 +95,10 @@ fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
         (_, "pem") => {
             let base = stem.strip_suffix("-cert").unwrap_or(stem);
             let mut keys = [format!("{base}-key.pem"), format!("{stem}.key")].into_iter();
-            Some(keys.find(|key| neighbours.contains(key)).unwrap_or_else(|| name.to_owned()))
+            Some(
+                keys.find(|key| neighbours.contains(key))
+                    .unwrap_or_else(|| name.to_owned()),
+            )
         }
         _ => None,
     }
@@ -115,10 +123,20 @@ mod tests {
             ("plain/cert.pem", "plain/key.pem"),
             ("secret/tls.crt", "secret/tls.key"),
         ];
-        let others = ["certbot/cert.pem", "certbot/chain.pem", "certbot/README", "secret/ca.crt"];
+        let others = [
+            "certbot/cert.pem",
+            "certbot/chain.pem",
+            "certbot/README",
+            "secret/ca.crt",
+        ];
         let hidden = ["..data/tls.crt", ".a.pem", "too/deep/e.pem"];
         let path = |name: &str| directory.path().join(name);
-        for name in expected.iter().flat_map(|pair| [pair.0, pair.1]).chain(others).chain(hidden) {
+        for name in expected
+            .iter()
+            .flat_map(|pair| [pair.0, pair.1])
+            .chain(others)
+            .chain(hidden)
+        {
             fs::create_dir_all(path(name).parent().unwrap()).unwrap();
             fs::write(path(name), "").unwrap();
         }

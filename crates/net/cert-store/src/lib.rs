@@ -85,7 +85,9 @@ impl CertificateStore {
         *current = files;
         self.publish(&current);
         let mut watcher = lock(&self.watcher);
-        *watcher = has_files.then(|| watcher.take().or_else(|| self.start_watcher())).flatten();
+        *watcher = has_files
+            .then(|| watcher.take().or_else(|| self.start_watcher()))
+            .flatten();
     }
 
     /// Only the first one counts.
@@ -101,7 +103,12 @@ impl CertificateStore {
 
     /// Holds up a handshake while an issuer that has just started may still load its certificate.
     pub async fn wait_for_issuer(&self, name: &str) {
-        let has_file = || self.index.load().covering(name).any(|file| file.is_valid_at(now_s()));
+        let has_file = || {
+            self.index
+                .load()
+                .covering(name)
+                .any(|file| file.is_valid_at(now_s()))
+        };
         if let Some(issuer) = self.issuer.get()
             && !name.is_empty()
             && issuer.certificate(name).is_none()
@@ -134,9 +141,20 @@ impl CertificateStore {
     }
 
     fn find(&self, name: &str, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let (index, wanted) = (self.index.load(), Wanted { schemes, now_s: now_s() });
+        let (index, wanted) = (
+            self.index.load(),
+            Wanted {
+                schemes,
+                now_s: now_s(),
+            },
+        );
         let issued = || self.issuer.get()?.certificate(name);
-        let invalid = || index.covering(name).next().map(|certificate| certificate.key.clone());
+        let invalid = || {
+            index
+                .covering(name)
+                .next()
+                .map(|certificate| certificate.key.clone())
+        };
         index.valid(name, wanted).or_else(issued).or_else(invalid)
     }
 
@@ -169,8 +187,12 @@ impl CertificateStore {
 /// A client that names no server, or an unknown one, gets the default certificate.
 impl ResolvesServerCert for CertificateStore {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let wanted = || Wanted { schemes: hello.signature_schemes(), now_s: now_s() };
-        self.named(&hello).or_else(|| self.index.load().fallback(wanted()))
+        let wanted = || Wanted {
+            schemes: hello.signature_schemes(),
+            now_s: now_s(),
+        };
+        self.named(&hello)
+            .or_else(|| self.index.load().fallback(wanted()))
     }
 }
 
@@ -179,7 +201,10 @@ impl Resumption {
     /// If the system gives no random bytes.
     pub fn new() -> Result<Resumption, rustls::Error> {
         let sessions = ServerSessionMemoryCache::new(TLS12_SESSIONS_MAX);
-        Ok(Resumption { tickets: Ticketer::new()?, sessions })
+        Ok(Resumption {
+            tickets: Ticketer::new()?,
+            sessions,
+        })
     }
 
     pub fn enable(&self, config: &mut ServerConfig) {

@@ -48,18 +48,26 @@ impl Directory {
 
     fn pair(&self, label: &str) -> FilePair {
         let file = |extension| self.path(&format!("{label}.{extension}"));
-        FilePair { cert_file: file("crt"), key_file: file("key") }
+        FilePair {
+            cert_file: file("crt"),
+            key_file: file("key"),
+        }
     }
 
     fn files(&self) -> Files {
-        Files { pairs: Vec::new(), directory: Some(self.0.path().to_owned()) }
+        Files {
+            pairs: Vec::new(),
+            directory: Some(self.0.path().to_owned()),
+        }
     }
 }
 
 /// The label becomes the subject.
 fn signed(label: &str, host: &str, (from, to): (i32, i32), key: &KeyPair) -> String {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
-    params.distinguished_name.push(rcgen::DnType::CommonName, label);
+    params
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, label);
     (params.not_before, params.not_after) = (date_time_ymd(from, 1, 1), date_time_ymd(to, 1, 1));
     params.self_signed(key).unwrap().pem()
 }
@@ -73,7 +81,8 @@ fn unwatched(files: &Files) -> Arc<CertificateStore> {
 }
 
 fn label(key: Option<Arc<CertifiedKey>>) -> String {
-    key.map(|key| CertificateInfo::parse(&key.cert[0]).unwrap().subject).unwrap_or_default()
+    key.map(|key| CertificateInfo::parse(&key.cert[0]).unwrap().subject)
+        .unwrap_or_default()
 }
 
 fn served(store: &CertificateStore, name: &str) -> String {
@@ -114,8 +123,12 @@ fn the_most_exact_and_then_the_newest_valid_certificate_wins() {
         assert_eq!(served(&store, name), expected, "{name}");
     }
     assert_eq!(label(store.find("www.example.org", &[RSA])), "rsa");
-    let default =
-        |scheme| store.index.load().fallback(Wanted { schemes: &[scheme], now_s: now_s() });
+    let default = |scheme| {
+        store.index.load().fallback(Wanted {
+            schemes: &[scheme],
+            now_s: now_s(),
+        })
+    };
     assert_eq!([ECDSA, RSA].map(default).map(label), ["b-wildcard", "rsa"]);
     assert!(store.has_file_for("old.example.org") && !store.has_file_for("example.net"));
 }
@@ -124,7 +137,9 @@ fn the_most_exact_and_then_the_newest_valid_certificate_wins() {
 fn a_file_near_its_end_is_served_but_needs_a_successor() {
     let (directory, key) = (Directory::new(), KeyPair::generate().unwrap());
     let mut params = CertificateParams::new(["a.test".to_owned()]).unwrap();
-    params.distinguished_name.push(rcgen::DnType::CommonName, "ending");
+    params
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, "ending");
     let tomorrow = Duration::from_secs(now_s().unsigned_abs() + 24 * 3600);
     params.not_after = date_time_ymd(1970, 1, 1) + tomorrow;
     directory.write("ending.crt", &params.self_signed(&key).unwrap().pem());
@@ -151,8 +166,13 @@ fn an_issued_certificate_comes_between_valid_and_expired_files() {
     directory.add("expired", "b.test", (2001, 2002));
     let store = unwatched(&directory.files());
     directory.add("issued", "b.test", VALID);
-    store.set_issuer(Arc::new(ForAll(Certificate::read(&directory.pair("issued")).unwrap().key)));
-    assert_eq!([served(&store, "a.test"), served(&store, "b.test")], ["valid", "issued"]);
+    store.set_issuer(Arc::new(ForAll(
+        Certificate::read(&directory.pair("issued")).unwrap().key,
+    )));
+    assert_eq!(
+        [served(&store, "a.test"), served(&store, "b.test")],
+        ["valid", "issued"]
+    );
 }
 
 #[test]
@@ -160,7 +180,10 @@ fn a_broken_pair_keeps_the_old_certificate_and_is_reported_once() {
     for is_named in [true, false] {
         let directory = Directory::new();
         directory.add("old", "a.test", VALID);
-        let named = Files { pairs: vec![directory.pair("old")], directory: None };
+        let named = Files {
+            pairs: vec![directory.pair("old")],
+            directory: None,
+        };
         let files = if is_named { named } else { directory.files() };
         let (store, key) = (unwatched(&files), KeyPair::generate().unwrap());
         let new = signed("new", "a.test", VALID, &key);
@@ -181,7 +204,10 @@ fn a_broken_pair_keeps_the_old_certificate_and_is_reported_once() {
         }
         assert_eq!(served(&store, "a.test"), "old");
         directory.write("old.key", &key.serialize_pem());
-        assert_eq!((changes(&store), &*served(&store, "a.test"), &*error()), (1, "new", ""));
+        assert_eq!(
+            (changes(&store), &*served(&store, "a.test"), &*error()),
+            (1, "new", "")
+        );
     }
 }
 
@@ -194,7 +220,10 @@ fn a_check_between_the_two_files_of_a_renewal_reports_nothing() {
     store.check_files();
     directory.write("old.crt", &signed("new", "a.test", VALID, &key));
     store.check_files();
-    assert_eq!((&*served(&store, "a.test"), &store.files()[0].error), ("old", &None));
+    assert_eq!(
+        (&*served(&store, "a.test"), &store.files()[0].error),
+        ("old", &None)
+    );
     directory.write("old.key", &key.serialize_pem());
     assert_eq!((changes(&store), &*served(&store, "a.test")), (1, "new"));
 }
@@ -208,14 +237,31 @@ fn a_directory_gains_and_loses_certificates_but_keeps_them_while_it_is_missing()
     directory.add("b", "b.test", VALID);
     fs::remove_file(directory.path("a.crt")).unwrap();
     assert_eq!(changes(&store), 1);
-    assert_eq!([served(&store, "a.test"), served(&store, "b.test")], ["", "b"]);
-    let listed = Vec::from_iter(store.files().into_iter().map(|file| (file.names, file.error)));
+    assert_eq!(
+        [served(&store, "a.test"), served(&store, "b.test")],
+        ["", "b"]
+    );
+    let listed = Vec::from_iter(
+        store
+            .files()
+            .into_iter()
+            .map(|file| (file.names, file.error)),
+    );
     assert!(matches!(&*listed, [(names, None), (_, Some(_))] if names == &["b.test"]));
     let files = directory.files();
     drop(directory);
     changes(&store);
     assert_eq!(served(&store, "b.test"), "b");
-    assert!(store.files().last().unwrap().error.as_ref().unwrap().starts_with("cannot read the"));
+    assert!(
+        store
+            .files()
+            .last()
+            .unwrap()
+            .error
+            .as_ref()
+            .unwrap()
+            .starts_with("cannot read the")
+    );
     assert!(matches!(files.load(), Err(StoreError::Directory(..))));
 }
 
@@ -229,12 +275,18 @@ fn a_directory_below_that_cannot_be_read_hides_no_other_file() {
     fs::set_permissions(&below, fs::Permissions::from_mode(0o000)).unwrap();
     directory.add("b", "b.test", VALID);
     changes(&store);
-    assert_eq!([served(&store, "a.test"), served(&store, "b.test")], ["private/a", "b"]);
+    assert_eq!(
+        [served(&store, "a.test"), served(&store, "b.test")],
+        ["private/a", "b"]
+    );
     store.use_files(directory.files().load().unwrap());
     assert_eq!(served(&store, "a.test"), "private/a");
     let error = store.files().pop().unwrap().error.unwrap_or_default();
     // Root can read every directory.
-    assert_eq!(error.starts_with("cannot read the"), fs::read_dir(&below).is_err());
+    assert_eq!(
+        error.starts_with("cannot read the"),
+        fs::read_dir(&below).is_err()
+    );
     fs::set_permissions(&below, fs::Permissions::from_mode(0o700)).unwrap();
 }
 
@@ -247,6 +299,9 @@ async fn a_new_file_is_found_without_a_signal() {
     let mut changes = store.changes();
     directory.add("a", "a.test", VALID);
     while served(&store, "a.test") != "a" {
-        tokio::time::timeout(Duration::from_secs(120), changes.changed()).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(120), changes.changed())
+            .await
+            .unwrap()
+            .unwrap();
     }
 }

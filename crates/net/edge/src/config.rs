@@ -80,8 +80,16 @@ impl Config {
             return Err(ConfigError::InstanceServerName(name.clone()));
         }
         let ca_file = Some(&balancer.instance_ca_file).filter(|file| !file.is_empty());
-        let files = TlsFiles { ca_file: ca_file.map(PathBuf::from), ..TlsFiles::default() };
-        let instance_ca = files.ca_file.as_deref().map(tls::read).transpose()?.unwrap_or_default();
+        let files = TlsFiles {
+            ca_file: ca_file.map(PathBuf::from),
+            ..TlsFiles::default()
+        };
+        let instance_ca = files
+            .ca_file
+            .as_deref()
+            .map(tls::read)
+            .transpose()?
+            .unwrap_or_default();
         let instance_roots = Credentials::load(&files)?;
         if balancer.instance_tls
             && let (_, Some(unread)) = instance_roots.client_config(!balancer.instance_skip_verify)
@@ -97,7 +105,10 @@ impl Config {
             }
         }
         let tls = PreparedTls::load(&settings.tls)?;
-        let tracing_ca = settings.tracing.as_ref().and_then(|tracing| tracing.ca_file.as_ref());
+        let tracing_ca = settings
+            .tracing
+            .as_ref()
+            .and_then(|tracing| tracing.ca_file.as_ref());
         let tracing_ca = tracing_ca.and_then(FileStamp::of);
         let recorder = recorder::start(&settings)?;
         Ok(Config {
@@ -117,12 +128,18 @@ impl Config {
 
     /// With the identity for `mesh_service`. It must be the same one as long as that name is.
     pub fn with_mesh(self, mesh: MeshTls) -> Config {
-        Config { mesh: Some(mesh), ..self }
+        Config {
+            mesh: Some(mesh),
+            ..self
+        }
     }
 
     /// Limits each connection into the mesh by the certificates that [`Config::with_mesh`] uses.
     pub fn with_mesh_lifetimes(self, lifetimes: LifetimeSource) -> Config {
-        Config { mesh_lifetimes: Some(lifetimes), ..self }
+        Config {
+            mesh_lifetimes: Some(lifetimes),
+            ..self
+        }
     }
 
     /// Requests into the mesh get 503 with the text that `refusal` returns, while it returns one.
@@ -130,15 +147,26 @@ impl Config {
         self,
         refusal: impl Fn() -> Option<&'static str> + Send + Sync + 'static,
     ) -> Config {
-        Config { mesh_refusal: Some(Arc::new(refusal)), ..self }
+        Config {
+            mesh_refusal: Some(Arc::new(refusal)),
+            ..self
+        }
     }
 
     /// Open connections hold their recorder, so each reload would otherwise leave its threads.
     pub(crate) fn keep_recorder_of(&mut self, earlier: &Config) {
         let (old, new) = (&earlier.settings, &self.settings);
-        if (&old.access_log, &old.tracing, old.request_id, earlier.tracing_ca)
-            == (&new.access_log, &new.tracing, new.request_id, self.tracing_ca)
-        {
+        if (
+            &old.access_log,
+            &old.tracing,
+            old.request_id,
+            earlier.tracing_ca,
+        ) == (
+            &new.access_log,
+            &new.tracing,
+            new.request_id,
+            self.tracing_ca,
+        ) {
             self.recorder.clone_from(&earlier.recorder);
         }
     }

@@ -52,14 +52,22 @@ impl Edge {
         let (table, changes) = Table::new(config.settings.clone());
         let mut state = State {
             backends: Backends::new(config.clone()),
-            routing: Routing { table, config, tls, challenges: None },
+            routing: Routing {
+                table,
+                config,
+                tls,
+                challenges: None,
+            },
             user_files: UserFiles::default(),
             counters: Counters::default(),
             tls_host_changes: watch::Sender::new(()),
         };
         let shared = Arc::new(Shared::new(state.routing.clone(), certificates));
         state.publish(&changes, &shared);
-        Edge { shared, state: Arc::new(Mutex::new(state)) }
+        Edge {
+            shared,
+            state: Arc::new(Mutex::new(state)),
+        }
     }
 
     /// Follows other settings from the next request on. All connections of clients stay open.
@@ -89,7 +97,11 @@ impl Edge {
 
     /// For the proxy of one listener, at its start and after each [change](Edge::change).
     pub fn rules(&self, listener: &Listener) -> Rules {
-        Port { shared: self.shared.clone(), listener: listener.clone() }.rules()
+        Port {
+            shared: self.shared.clone(),
+            listener: listener.clone(),
+        }
+        .rules()
     }
 
     /// Reads the routes in the tags of a service. `rows` are all its instances, whatever their
@@ -108,10 +120,15 @@ impl Edge {
         let away_time = state.backends.away_time(service, &rows);
         let changes = match away_time {
             Some(_) => state.routing.table.set_down(service),
-            None => state.routing.table.set_service(service, &rows.registrations()),
+            None => state
+                .routing
+                .table
+                .set_service(service, &rows.registrations()),
         };
         let is_gone = rows.is_empty() && away_time.is_none();
-        state.backends.set_declared(service, (!is_gone).then_some(rows));
+        state
+            .backends
+            .set_declared(service, (!is_gone).then_some(rows));
         state.publish(&changes, &self.shared);
         away_time
     }
@@ -141,7 +158,12 @@ impl Edge {
 
     /// True for one of `trusted_proxies`.
     pub fn trusts(&self, client: IpAddr) -> bool {
-        self.shared.routing.load().config.balancer.trusts(client.to_canonical())
+        self.shared
+            .routing
+            .load()
+            .config
+            .balancer
+            .trusts(client.to_canonical())
     }
 
     pub fn table(&self) -> Table {
@@ -169,10 +191,18 @@ impl Edge {
         let state = lock(&self.state);
         let slots = state.backends.slots();
         let left_out_rows = state.backends.left_out_rows(&state.routing.table);
-        let left_out = left_out_rows.iter().filter_map(status::of_left_out).collect();
+        let left_out = left_out_rows
+            .iter()
+            .filter_map(status::of_left_out)
+            .collect();
         drop(left_out_rows);
         drop(state);
-        status::of(&slots, left_out, listen, &self.shared.routing.load().config.balancer)
+        status::of(
+            &slots,
+            left_out,
+            listen,
+            &self.shared.routing.load().config.balancer,
+        )
     }
 
     /// The instances that the warnings of the table leave out.
@@ -183,7 +213,10 @@ impl Edge {
 
     /// None if no route has this backend.
     pub fn selection(&self, key: &BackendKey) -> Option<Arc<Selection>> {
-        lock(&self.state).backends.find(key).map(|backend| backend.selection())
+        lock(&self.state)
+            .backends
+            .find(key)
+            .map(|backend| backend.selection())
     }
 
     pub fn instances(&self, key: &BackendKey) -> Vec<BalancedInstance> {
@@ -195,7 +228,9 @@ impl Edge {
     /// the catalog has been read.
     pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
         let slot = lock(&self.state).backends.by_host();
-        slot.backend().map_or(Some(Vec::new()), |backend| backend.family().named_instances(service))
+        slot.backend().map_or(Some(Vec::new()), |backend| {
+            backend.family().named_instances(service)
+        })
     }
 
     /// Blocks until its access log lines and spans have left the process, or for three seconds.
@@ -226,8 +261,14 @@ impl State {
                 &mut self.counters,
             ));
         }
-        changes.backends_removed.iter().for_each(|key| self.backends.remove(key));
-        changes.services_resolved.iter().for_each(|service| self.backends.mark_stale(service));
+        changes
+            .backends_removed
+            .iter()
+            .for_each(|key| self.backends.remove(key));
+        changes
+            .services_resolved
+            .iter()
+            .for_each(|service| self.backends.mark_stale(service));
         self.fill_backends();
         shared.routing.store(Arc::new(self.routing.clone()));
         self.log_warnings(&changes.warnings);
@@ -237,7 +278,10 @@ impl State {
     }
 
     fn log_warnings(&self, warnings: &[Warning]) {
-        let left_out = if warnings.iter().any(|warning| warning.effect == Effect::InstanceLeftOut) {
+        let left_out = if warnings
+            .iter()
+            .any(|warning| warning.effect == Effect::InstanceLeftOut)
+        {
             self.backends.left_out_instances(&self.routing.table)
         } else {
             LeftOutInstances::default()

@@ -67,12 +67,19 @@ impl OpenExchange {
 
     /// The client gets a cookie if this split and its instance are not the ones that it has named.
     pub fn stick(&self, split: usize, sent: Option<Affinity>) {
-        self.stickiness.set(Some(Stickiness { sent, split, pin: None }));
+        self.stickiness.set(Some(Stickiness {
+            sent,
+            split,
+            pin: None,
+        }));
     }
 
     fn set_pin(&self, pin: impl FnOnce() -> Option<u64>) {
         if let Some(known) = self.stickiness.get() {
-            self.stickiness.set(Some(Stickiness { pin: pin(), ..known }));
+            self.stickiness.set(Some(Stickiness {
+                pin: pin(),
+                ..known
+            }));
         }
     }
 
@@ -82,7 +89,11 @@ impl OpenExchange {
                 edits.apply_to_response(headers, self.is_secure.get());
             }
         }
-        if let Some(Stickiness { sent, split, pin: Some(pin) }) = self.stickiness.get()
+        if let Some(Stickiness {
+            sent,
+            split,
+            pin: Some(pin),
+        }) = self.stickiness.get()
             && sent != Some(Affinity { split, pin })
             && let Some(sticky) = &plan.sticky
         {
@@ -96,7 +107,9 @@ impl Exchange for OpenExchange {
         if let Some(plan) = self.entry.get().and_then(|entry| entry.attached()) {
             self.change_response(plan, headers);
         }
-        self.record.get().inspect(|record| record.answer(status, headers, problem));
+        self.record
+            .get()
+            .inspect(|record| record.answer(status, headers, problem));
     }
 
     fn fail(&self, _failure: Failure) {
@@ -106,11 +119,15 @@ impl Exchange for OpenExchange {
 
     fn note_instance(&self, instance: &Instance) {
         self.set_pin(|| Some(instance.pin()));
-        self.record.get().inspect(|record| record.note_instance(&instance.address));
+        self.record
+            .get()
+            .inspect(|record| record.note_instance(&instance.address));
     }
 
     fn note_received(&self, bytes: usize) {
-        self.record.get().inspect(|record| record.note_received(bytes));
+        self.record
+            .get()
+            .inspect(|record| record.note_received(bytes));
     }
 
     fn note_sent(&self, bytes: usize) {
@@ -120,9 +137,13 @@ impl Exchange for OpenExchange {
 
 impl Drop for OpenExchange {
     fn drop(&mut self) {
-        let Some(record) = self.record.get() else { return };
+        let Some(record) = self.record.get() else {
+            return;
+        };
         let plan = self.entry.get().and_then(|entry| entry.attached::<Plan>());
-        let split = plan.zip(self.split.get()).and_then(|(plan, at)| plan.splits.get(at));
+        let split = plan
+            .zip(self.split.get())
+            .and_then(|(plan, at)| plan.splits.get(at));
         record.end(Labels {
             route: plan.map_or("", |plan| &plan.name),
             service: split.map_or("", |split| &split.slot.key().service),

@@ -14,14 +14,23 @@ struct SentValues(Vec<HeaderValue>);
 /// Call this before the balancer prepares the request for an instance.
 pub(crate) fn remember(head: &mut Parts) {
     if head.headers.contains_key(X_FORWARDED_FOR) {
-        let values = head.headers.get_all(X_FORWARDED_FOR).iter().cloned().collect();
+        let values = head
+            .headers
+            .get_all(X_FORWARDED_FOR)
+            .iter()
+            .cloned()
+            .collect();
         head.extensions.insert(SentValues(values));
     }
 }
 
 /// The addresses that the request says it has passed before the peer.
 pub(crate) fn earlier_hops(head: &Parts) -> impl Iterator<Item = IpAddr> {
-    let values = head.extensions.get::<SentValues>().into_iter().flat_map(|sent| &sent.0);
+    let values = head
+        .extensions
+        .get::<SentValues>()
+        .into_iter()
+        .flat_map(|sent| &sent.0);
     values.flat_map(|value| forwarded_addresses(value.as_bytes()))
 }
 

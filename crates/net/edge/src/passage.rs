@@ -59,7 +59,9 @@ impl<'a> Passage<'a> {
         let routing = self.session.port.shared.routing.load();
         if routing.config.recorder.is_some() {
             self.exchange = self.session.record(&routing.config, self.origin, head);
-            self.exchange.iter().for_each(|exchange| self.dispatch.watch(exchange.clone()));
+            self.exchange
+                .iter()
+                .for_each(|exchange| self.dispatch.watch(exchange.clone()));
         }
         if let Some(challenges) = &routing.challenges
             && challenge_token(head.uri.path()).is_some()
@@ -106,7 +108,8 @@ impl<'a> Passage<'a> {
         while let Some(authentication) = self.run_steps(&entry, head)? {
             match authentication {
                 Authentication::Basic(auth) => {
-                    auth.pass(&mut head.headers, &self.session.port.shared.hashers).await?;
+                    auth.pass(&mut head.headers, &self.session.port.shared.hashers)
+                        .await?;
                 }
                 Authentication::Forward(auth) => {
                     auth.pass(head, self.origin, self.dispatch).await?
@@ -135,9 +138,18 @@ impl<'a> Passage<'a> {
             && let listener = &self.session.port.listener.name
             && routing.table.has_tls_routes(listener)
         {
-            let (server_name, client) =
-                (Some(host_of(&head.headers)), self.session.addresses.client.ip());
-            handshake.check_host(&routing.table, Connection { listener, server_name, client })?;
+            let (server_name, client) = (
+                Some(host_of(&head.headers)),
+                self.session.addresses.client.ip(),
+            );
+            handshake.check_host(
+                &routing.table,
+                Connection {
+                    listener,
+                    server_name,
+                    client,
+                },
+            )?;
         }
         let Found { entry, path } =
             match self.with_request(head, |request| routing.table.lookup(request)) {
@@ -147,7 +159,9 @@ impl<'a> Passage<'a> {
                 Err(LookupError::NoRoute) => return Err(not_found()),
                 Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
             };
-        self.exchange.iter().for_each(|exchange| exchange.set_route(entry));
+        self.exchange
+            .iter()
+            .for_each(|exchange| exchange.set_route(entry));
         let handshake = self.session.tls.as_ref();
         if let Err(refusal) = tls::check_client(handshake, routing, &entry.route, &mut head.headers)
         {
@@ -196,7 +210,11 @@ impl<'a> Passage<'a> {
                 }
                 PlannedStep::Addresses(_) => {}
                 PlannedStep::RateLimit(limit) => {
-                    limit.pass(&self.session.port.shared.buckets, self.origin, &head.headers)?;
+                    limit.pass(
+                        &self.session.port.shared.buckets,
+                        self.origin,
+                        &head.headers,
+                    )?;
                 }
                 PlannedStep::InFlight(limit) => {
                     let permit = limit.enter(self.origin, &head.headers)?;
@@ -239,8 +257,13 @@ impl<'a> Passage<'a> {
             Action::Closed(_) => return Err(closed()),
         };
         let split = plan.splits.get(position).ok_or_else(closed)?;
-        split.rewrites.iter().try_for_each(|wanted| rewrite(wanted, head))?;
-        self.exchange.iter().for_each(|exchange| exchange.set_split(position));
+        split
+            .rewrites
+            .iter()
+            .try_for_each(|wanted| rewrite(wanted, head))?;
+        self.exchange
+            .iter()
+            .for_each(|exchange| exchange.set_split(position));
         if split.slot.key().is_mesh
             && let Some(refusal) = &self.session.port.shared.routing.load().config.mesh_refusal
             && let Some(text) = refusal()
@@ -251,7 +274,15 @@ impl<'a> Passage<'a> {
             headers::set(&mut head.headers, HOST, host.clone());
         }
         self.dispatch.filter_trailers(|| {
-            let recorder = self.session.port.shared.routing.load().config.recorder.clone();
+            let recorder = self
+                .session
+                .port
+                .shared
+                .routing
+                .load()
+                .config
+                .recorder
+                .clone();
             trailers::filter(entry.clone(), recorder)
         });
         let mut forwarding = Forwarding::to(split.slot.backend()?);
@@ -268,7 +299,10 @@ impl<'a> Passage<'a> {
         (forward, plan): (&Forward, &Plan),
         head: &Parts,
     ) -> (usize, Option<u64>) {
-        let sent = plan.sticky.as_ref().and_then(|sticky| sticky.read(&head.headers));
+        let sent = plan
+            .sticky
+            .as_ref()
+            .and_then(|sticky| sticky.read(&head.headers));
         let position = match plan.splits.len() {
             1 => 0,
             _ => {
@@ -285,7 +319,9 @@ impl<'a> Passage<'a> {
     /// The redirect is the error.
     fn redirect(&self, redirect: &Redirect, head: &Parts) -> Result<(), Refusal> {
         let found = self.with_request(head, |request| redirect.apply(request));
-        let Some(redirection) = found else { return Ok(()) };
+        let Some(redirection) = found else {
+            return Ok(());
+        };
         let status = StatusCode::from_u16(redirection.status).map_err(|_| closed())?;
         if let Some(text) = redirection.refusal() {
             return Err(Refusal::new(status, text));
@@ -296,8 +332,13 @@ impl<'a> Passage<'a> {
     }
 
     fn limit_body(&mut self, bytes_max: u64, head: &Parts) -> Result<(), Refusal> {
-        let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
-        if length.and_then(|length| length.parse().ok()).is_some_and(|bytes: u64| bytes > bytes_max)
+        let length = head
+            .headers
+            .get(CONTENT_LENGTH)
+            .and_then(|length| length.to_str().ok());
+        if length
+            .and_then(|length| length.parse().ok())
+            .is_some_and(|bytes: u64| bytes > bytes_max)
         {
             return Err(Refusal::body_too_long());
         }
@@ -334,7 +375,10 @@ impl<'a> Passage<'a> {
 
 impl Headers for RequestHeaders<'_> {
     fn any(&self, name: &str, test: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.0.get_all(name).iter().any(|value| test(value.as_bytes()))
+        self.0
+            .get_all(name)
+            .iter()
+            .any(|value| test(value.as_bytes()))
     }
 }
 
@@ -342,7 +386,9 @@ fn rewrite(rewrite: &Rewrite, head: &mut Parts) -> Result<(), Refusal> {
     let rewritten = rewrite.apply(head.uri.path());
     let rewritten =
         rewritten.map_err(|why| Refusal::new(StatusCode::BAD_REQUEST, why.to_string()))?;
-    let Some(Rewritten { path, header }) = rewritten else { return Ok(()) };
+    let Some(Rewritten { path, header }) = rewritten else {
+        return Ok(());
+    };
     if let Some((name, value)) = header
         && let Ok(value) = HeaderValue::try_from(value.into_bytes())
     {

@@ -65,7 +65,12 @@ impl Plan {
             }
             Origin::Fallback => "service".into(),
         };
-        Plan { name, steps, splits, sticky }
+        Plan {
+            name,
+            steps,
+            splits,
+            sticky,
+        }
     }
 
     /// # Errors
@@ -81,7 +86,12 @@ impl PlannedSplit {
             HostHeader::Fixed(host) => HeaderValue::from_str(host).ok(),
             HostHeader::Client | HostHeader::Instance => None,
         };
-        PlannedSplit { slot, host, rewrites: rewrites.into(), planned_at: now() }
+        PlannedSplit {
+            slot,
+            host,
+            rewrites: rewrites.into(),
+            planned_at: now(),
+        }
     }
 }
 

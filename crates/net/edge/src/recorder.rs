@@ -13,7 +13,11 @@ pub(crate) fn start(settings: &Settings) -> Result<Option<Arc<Recorder>>, SetupE
     let access_log = settings.access_log.as_ref().map(open_log).transpose()?;
     let tracer = settings.tracing.as_ref().map(start_tracer).transpose()?;
     let is_used = access_log.is_some() || tracer.is_some() || settings.request_id;
-    let recorder = Recorder { access_log, tracer, sets_request_id: settings.request_id };
+    let recorder = Recorder {
+        access_log,
+        tracer,
+        sets_request_id: settings.request_id,
+    };
     Ok(is_used.then(|| Arc::new(recorder)))
 }
 
@@ -35,8 +39,16 @@ fn start_tracer(settings: &TracingSettings) -> Result<Tracer, SetupError> {
     for (name, value) in &settings.headers {
         collector.set_header(name, value.expose())?;
     }
-    let sampling = Sampling { ratio: settings.sample, follows_parent: true };
+    let sampling = Sampling {
+        ratio: settings.sample,
+        follows_parent: true,
+    };
     let service_name = settings.service_name.clone();
-    let settings = TraceSettings { collector, sampling, service_name, resource: Vec::new() };
+    let settings = TraceSettings {
+        collector,
+        sampling,
+        service_name,
+        resource: Vec::new(),
+    };
     Tracer::start(settings, "tribune-lb")
 }

@@ -37,7 +37,12 @@ pub(crate) struct HttpSession {
 
 impl HttpSession {
     pub fn open(port: Arc<Port>, addresses: Addresses, tls: Option<Handshake>) -> Rc<dyn Session> {
-        Rc::new(HttpSession { port, addresses, tls, address_header: OnceCell::new() })
+        Rc::new(HttpSession {
+            port,
+            addresses,
+            tls,
+            address_header: OnceCell::new(),
+        })
     }
 
     /// Starts the record of a request, if the settings ask for one.
@@ -48,9 +53,19 @@ impl HttpSession {
         head: &mut Parts,
     ) -> Option<Rc<OpenExchange>> {
         let recorder = config.recorder.clone()?;
-        let is_trusted = config.balancer.trusts(self.addresses.client.ip().to_canonical());
-        let client = Client { address: origin, is_trusted, is_tls: self.tls.is_some() };
-        Some(OpenExchange::recording(Record::begin(recorder, client, Some(head))))
+        let is_trusted = config
+            .balancer
+            .trusts(self.addresses.client.ip().to_canonical());
+        let client = Client {
+            address: origin,
+            is_trusted,
+            is_tls: self.tls.is_some(),
+        };
+        Some(OpenExchange::recording(Record::begin(
+            recorder,
+            client,
+            Some(head),
+        )))
     }
 
     pub fn address_header(&self, origin: IpAddr) -> Option<HeaderValue> {
@@ -117,7 +132,11 @@ pub(crate) fn choose_for_connection(
     let client = addresses.client.ip();
     let recorder = port.shared.routing.load().config.recorder.clone();
     let exchange = recorder.map_or_else(Rc::default, |recorder| {
-        let client = Client { address: client, is_trusted: false, is_tls: false };
+        let client = Client {
+            address: client,
+            is_trusted: false,
+            is_tls: false,
+        };
         OpenExchange::recording(Record::begin(recorder, client, None))
     });
     exchange.set_route(entry);
@@ -135,7 +154,9 @@ pub(crate) fn choose_for_connection(
                 _ => return Err(closed()),
             }
         }
-        let Action::Forward(forward) = &entry.route.action else { return Err(closed()) };
+        let Action::Forward(forward) = &entry.route.action else {
+            return Err(closed());
+        };
         let position = split::choose(forward, &plan.splits, random(), None);
         exchange.set_split(position);
         plan.splits.get(position).ok_or_else(closed)?.slot.backend()
@@ -143,5 +164,10 @@ pub(crate) fn choose_for_connection(
     let backend = choose().inspect_err(|refusal| {
         exchange.answer(refusal.status, &mut HeaderMap::new(), refusal.text());
     })?;
-    Ok(Choice { backend, key: 0, exchange, retries: None })
+    Ok(Choice {
+        backend,
+        key: 0,
+        exchange,
+        retries: None,
+    })
 }

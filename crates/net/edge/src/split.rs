@@ -30,15 +30,23 @@ pub(crate) fn choose(
     for counter in counters {
         let count = |split: &PlannedSplit| {
             let age = now.saturating_sub(split.planned_at);
-            split.slot.selection().map_or(0, |known| counter(&known, age))
+            split
+                .slot
+                .selection()
+                .map_or(0, |known| counter(&known, age))
         };
         let counts: SmallVec<[usize; 8]> = splits.iter().map(count).collect();
         let count_at = |position: usize| counts.get(position).copied().unwrap_or(0);
         let has_weight = |position: &usize| {
-            forward.weights(count_at).nth(*position).is_some_and(|weight| weight > 0)
+            forward
+                .weights(count_at)
+                .nth(*position)
+                .is_some_and(|weight| weight > 0)
         };
         if forward.weights(count_at).any(|weight| weight > 0) {
-            return preferred.filter(has_weight).unwrap_or_else(|| forward.pick(random, count_at));
+            return preferred
+                .filter(has_weight)
+                .unwrap_or_else(|| forward.pick(random, count_at));
         }
     }
     0
@@ -66,7 +74,10 @@ mod tests {
     #[test]
     fn a_split_counts_as_working_only_while_its_first_read_is_due() {
         let (unread, zero) = (Selection::default(), Duration::ZERO);
-        assert_eq!([zero, UNREAD_TIME_MAX].map(|age| working(&unread, age, zero)), [1, 0]);
+        assert_eq!(
+            [zero, UNREAD_TIME_MAX].map(|age| working(&unread, age, zero)),
+            [1, 0]
+        );
         assert_eq!(working(&unread.update(Vec::new(), zero), zero, zero), 0);
     }
 }

@@ -25,15 +25,25 @@ pub(crate) struct Affinity {
 impl Sticky {
     pub fn new(forward: &Forward) -> Option<Sticky> {
         let cookie = forward.sticky.as_ref()?;
-        let marks = forward.splits.iter().map(|split| mark_of(&split.backend)).collect();
-        Some(Sticky { name: cookie.name.clone(), attributes: attributes(cookie), marks })
+        let marks = forward
+            .splits
+            .iter()
+            .map(|split| mark_of(&split.backend))
+            .collect();
+        Some(Sticky {
+            name: cookie.name.clone(),
+            attributes: attributes(cookie),
+            marks,
+        })
     }
 
     /// A client may have cookies of this name for other routes too.
     pub fn read(&self, headers: &HeaderMap) -> Option<Affinity> {
         let pairs = headers.get(COOKIE)?.as_bytes().split(|byte| *byte == b';');
         let mut values = pairs.filter_map(|pair| {
-            pair.trim_ascii().strip_prefix(self.name.as_bytes())?.strip_prefix(b"=")
+            pair.trim_ascii()
+                .strip_prefix(self.name.as_bytes())?
+                .strip_prefix(b"=")
         });
         values.find_map(|value| {
             let (mark, pin) = str::from_utf8(value).ok()?.split_at_checked(MARK_DIGITS)?;
@@ -44,7 +54,9 @@ impl Sticky {
     }
 
     pub fn write(&self, affinity: Affinity, headers: &mut HeaderMap) {
-        let Some(mark) = self.marks.get(affinity.split) else { return };
+        let Some(mark) = self.marks.get(affinity.split) else {
+            return;
+        };
         let (name, pin, attributes) = (&self.name, affinity.pin, &self.attributes);
         let cookie = format!("{name}={mark:0MARK_DIGITS$x}{pin:016x}{attributes}");
         if let Ok(cookie) = HeaderValue::try_from(cookie) {
@@ -61,7 +73,9 @@ fn mark_of(key: &BackendKey) -> u64 {
         Subset::Declared(name) => vec![name],
     };
     let names = [&key.service].into_iter().chain(subset);
-    names.fold(key.port.unwrap_or(0).into(), |hash, name| hash_of(name.as_bytes(), hash)) >> 32
+    names.fold(key.port.unwrap_or(0).into(), |hash, name| {
+        hash_of(name.as_bytes(), hash)
+    }) >> 32
 }
 
 /// Source: RFC 6265, section 4.1.
@@ -72,8 +86,17 @@ fn attributes(cookie: &StickyCookie) -> String {
         SameSite::Strict => "; SameSite=Strict",
     };
     let mut text = format!("; Path={}", cookie.path.as_deref().unwrap_or("/"));
-    text.extend(cookie.domain.iter().map(|domain| format!("; Domain={domain}")));
-    text.extend(cookie.max_age.map(|age| format!("; Max-Age={}", age.as_secs())));
+    text.extend(
+        cookie
+            .domain
+            .iter()
+            .map(|domain| format!("; Domain={domain}")),
+    );
+    text.extend(
+        cookie
+            .max_age
+            .map(|age| format!("; Max-Age={}", age.as_secs())),
+    );
     text.extend(cookie.is_http_only.then_some("; HttpOnly"));
     text.extend(cookie.is_secure.then_some("; Secure"));
     text.extend(cookie.same_site.map(same_site));

@@ -16,10 +16,17 @@ pub(crate) fn filter(
     recorder: Option<Arc<Recorder>>,
 ) -> Box<dyn Fn(&mut HeaderMap)> {
     Box::new(move |trailers| {
-        let Ok(plan) = Plan::of(&entry) else { return trailers.clear() };
+        let Ok(plan) = Plan::of(&entry) else {
+            return trailers.clear();
+        };
         remove_if(trailers, |name| {
-            let recorded = recorder.iter().flat_map(|recorder| recorder.written_headers());
-            RESERVED.into_iter().chain(recorded).any(|known| are_alike(name, known))
+            let recorded = recorder
+                .iter()
+                .flat_map(|recorder| recorder.written_headers());
+            RESERVED
+                .into_iter()
+                .chain(recorded)
+                .any(|known| are_alike(name, known))
                 || plan.steps.iter().any(|step| decides_on(step, name))
         });
     })
@@ -28,9 +35,10 @@ pub(crate) fn filter(
 fn decides_on(step: &PlannedStep, name: &str) -> bool {
     match step {
         PlannedStep::RequestHeaders(edits) => edits.touches(name),
-        PlannedStep::Authentication(Authentication::Basic(auth)) => {
-            auth.user_header.as_ref().is_some_and(|known| are_alike(name, known.as_str()))
-        }
+        PlannedStep::Authentication(Authentication::Basic(auth)) => auth
+            .user_header
+            .as_ref()
+            .is_some_and(|known| are_alike(name, known.as_str())),
         PlannedStep::Authentication(Authentication::Forward(auth)) => auth.is_copied(name),
         PlannedStep::Redirect(_)
         | PlannedStep::Rewrite(_)

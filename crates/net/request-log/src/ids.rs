@@ -25,10 +25,16 @@ pub(crate) fn random_u128() -> u128 {
 /// Leaves the request with exactly one id, and returns it.
 pub(crate) fn set_request_id(headers: &mut HeaderMap, is_trusted: bool) -> Option<HeaderValue> {
     // Some frameworks read `X_Request_Id` as the same header.
-    while let Some(name) = headers.keys().find(|name| is_other_spelling(name.as_str())).cloned() {
+    while let Some(name) = headers
+        .keys()
+        .find(|name| is_other_spelling(name.as_str()))
+        .cloned()
+    {
         headers.remove(name);
     }
-    let sent = is_trusted.then(|| only_value(headers, &X_REQUEST_ID)).flatten();
+    let sent = is_trusted
+        .then(|| only_value(headers, &X_REQUEST_ID))
+        .flatten();
     if let Some(sent) = sent.filter(|sent| is_request_id(sent.as_bytes())) {
         return Some(sent.clone());
     }
@@ -47,13 +53,22 @@ pub(crate) fn only_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Optio
 pub(crate) fn write_hex<'a>(digits: impl DoubleEndedIterator<Item = &'a mut u8>, mut number: u128) {
     for digit in digits.rev() {
         let [lowest, ..] = number.to_le_bytes();
-        *digit = b"0123456789abcdef".get(usize::from(lowest & 15)).copied().unwrap_or_default();
+        *digit = b"0123456789abcdef"
+            .get(usize::from(lowest & 15))
+            .copied()
+            .unwrap_or_default();
         number >>= 4;
     }
 }
 
 fn is_other_spelling(name: &str) -> bool {
-    let plain = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
+    let plain = |byte: u8| {
+        if byte.is_ascii_alphanumeric() {
+            byte
+        } else {
+            b'-'
+        }
+    };
     let usual = "x-request-id";
     name.len() == usual.len() && name != usual && name.bytes().map(plain).eq(usual.bytes())
 }
@@ -97,7 +112,10 @@ mod tests {
         ids.push(id_for(&["abc"], false));
         for id in &ids {
             let groups = Vec::from_iter(id.split('-'));
-            assert_eq!(Vec::from_iter(groups.iter().map(|group| group.len())), [8, 4, 4, 4, 12]);
+            assert_eq!(
+                Vec::from_iter(groups.iter().map(|group| group.len())),
+                [8, 4, 4, 4, 12]
+            );
             assert!(groups[2].starts_with('4') && groups[3].starts_with(['8', '9', 'a', 'b']));
             assert_eq!(ids.iter().filter(|other| *other == id).count(), 1);
         }

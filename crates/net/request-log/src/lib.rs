@@ -32,7 +32,11 @@ pub fn flush(recorder: Option<&Recorder>, lines: Option<&LineWriter>) {
     let log = recorder.and_then(|recorder| recorder.access_log.as_ref());
     let writers = log.map(|log| &log.writer).into_iter().chain(lines);
     let tracer = recorder.and_then(|recorder| recorder.tracer.as_ref());
-    worker::flush(writers.map(|writer| &writer.worker).chain(tracer.map(|tracer| &tracer.worker)));
+    worker::flush(
+        writers
+            .map(|writer| &writer.worker)
+            .chain(tracer.map(|tracer| &tracer.worker)),
+    );
 }
 
 /// No variant repeats a value that may be secret.
@@ -45,7 +49,10 @@ pub enum SetupError {
     #[error("the header {0:?} for the collector has an invalid name or value")]
     Header(String),
     #[error("{name} must be {expected}")]
-    Variable { name: String, expected: &'static str },
+    Variable {
+        name: String,
+        expected: &'static str,
+    },
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error("cannot start a thread: {0}")]

@@ -7,12 +7,18 @@ use tribune_balancer_core::matcher::url::{Url, replace_login};
 /// Gives `write` the URL in pieces, with `REDACTED` for the value of each parameter whose name
 /// suggests a secret.
 pub(crate) fn redact(url: &[u8], write: &mut dyn FnMut(&[u8])) {
-    let start = url.iter().position(|byte| *byte == b'?').map_or(url.len(), |mark| mark + 1);
+    let start = url
+        .iter()
+        .position(|byte| *byte == b'?')
+        .map_or(url.len(), |mark| mark + 1);
     let (path, query) = url.split_at(start);
     write(path);
     // A value may be another URL, with its own query.
     for parameter in query.split_inclusive(|byte| matches!(byte, b'&' | b'?')) {
-        let name = parameter.split_inclusive(|byte| *byte == b'=').next().unwrap_or_default();
+        let name = parameter
+            .split_inclusive(|byte| *byte == b'=')
+            .next()
+            .unwrap_or_default();
         if !name.strip_suffix(b"=").is_some_and(is_secret) {
             write(parameter);
             continue;
@@ -44,18 +50,25 @@ pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     redact(url, &mut |piece| shown.extend_from_slice(piece));
     let shown = String::from_utf8_lossy(&shown);
     // If no `@` is left, the start of a password may be.
-    let hidden =
-        if shown.contains('@') { replace_login(&shown, "REDACTED@") } else { "REDACTED".into() };
+    let hidden = if shown.contains('@') {
+        replace_login(&shown, "REDACTED@")
+    } else {
+        "REDACTED".into()
+    };
     hidden.into_owned().into_bytes().into()
 }
 
 fn is_secret(name: &[u8]) -> bool {
     let ends_with = |ending: &&str| {
         let start = name.len().saturating_sub(ending.len());
-        name.split_at(start).1.eq_ignore_ascii_case(ending.as_bytes())
+        name.split_at(start)
+            .1
+            .eq_ignore_ascii_case(ending.as_bytes())
     };
     SECRET_ENDINGS.iter().any(ends_with)
-        || SECRET_NAMES.iter().any(|secret| name.eq_ignore_ascii_case(secret.as_bytes()))
+        || SECRET_NAMES
+            .iter()
+            .any(|secret| name.eq_ignore_ascii_case(secret.as_bytes()))
 }
 
 const SECRET_ENDINGS: [&str; 10] = [
@@ -81,12 +94,21 @@ mod tests {
         for (url, expected) in [
             ("https://ann:sesame@web/a", "https://REDACTED@web/a"),
             ("https://ann:se/sa#me@web/a", "https://REDACTED@web/a"),
-            ("https://ann:sesame@web/?key=se@same", "https://REDACTED@web/?key=REDACTED"),
+            (
+                "https://ann:sesame@web/?key=se@same",
+                "https://REDACTED@web/?key=REDACTED",
+            ),
             ("https://ann:se?key=same@web", "REDACTED"),
             ("ann:sesame@web:80", "REDACTED@web:80"),
-            ("https://web:8443/@ann?to=a@b", "https://web:8443/@ann?to=a@b"),
+            (
+                "https://web:8443/@ann?to=a@b",
+                "https://web:8443/@ann?to=a@b",
+            ),
         ] {
-            assert_eq!(String::from_utf8_lossy(&without_login(url.as_bytes())), expected);
+            assert_eq!(
+                String::from_utf8_lossy(&without_login(url.as_bytes())),
+                expected
+            );
         }
     }
 
@@ -95,9 +117,18 @@ mod tests {
         for (url, expected) in [
             ("/key=1", "/key=1"),
             ("/?", "/?"),
-            ("/?token&keyword=a&zipcode=1&", "/?token&keyword=a&zipcode=1&"),
-            ("/a?Access_Token=x=y&b=2&code=c", "/a?Access_Token=REDACTED&b=2&code=REDACTED"),
-            ("/?next=/b?X-Amz-Signature=s&c=1", "/?next=/b?X-Amz-Signature=REDACTED&c=1"),
+            (
+                "/?token&keyword=a&zipcode=1&",
+                "/?token&keyword=a&zipcode=1&",
+            ),
+            (
+                "/a?Access_Token=x=y&b=2&code=c",
+                "/a?Access_Token=REDACTED&b=2&code=REDACTED",
+            ),
+            (
+                "/?next=/b?X-Amz-Signature=s&c=1",
+                "/?next=/b?X-Amz-Signature=REDACTED&c=1",
+            ),
             ("/?password=a?b", "/?password=REDACTED"),
         ] {
             let mut shown = Vec::new();

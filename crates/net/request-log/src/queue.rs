@@ -36,7 +36,11 @@ pub(crate) struct Losses {
 
 impl Queue {
     pub fn new(shards: usize) -> Queue {
-        Queue { shards: (0..shards.clamp(1, SHARDS_MAX)).map(|_| Shard::default()).collect() }
+        Queue {
+            shards: (0..shards.clamp(1, SHARDS_MAX))
+                .map(|_| Shard::default())
+                .collect(),
+        }
     }
 
     /// False if there is no room. Only the first item of a batch, and the one that fills it, cost a
@@ -45,7 +49,9 @@ impl Queue {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static THREAD: usize = THREADS.fetch_add(1, Relaxed));
         let position = THREAD.with(|thread| thread % self.shards.len());
-        let Some(Shard(batch)) = self.shards.get(position) else { return false };
+        let Some(Shard(batch)) = self.shards.get(position) else {
+            return false;
+        };
         let mut batch = lock(batch);
         let (before, after) = (batch.bytes.len(), batch.bytes.len() + item.len());
         if after > SHARD_BYTES_MAX {
@@ -88,7 +94,9 @@ impl Losses {
 
     /// The count and the last reason, if it is time to log them.
     pub fn take_report(&mut self, urgency: Urgency) -> Option<(u64, &str)> {
-        let is_due = self.last_report.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
+        let is_due = self
+            .last_report
+            .is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
         if self.is_empty() || !is_due && urgency < Urgency::Flush {
             return None;
         }

@@ -90,8 +90,14 @@ pub(crate) struct Summary<'a> {
 impl Recorder {
     /// The request headers that it writes, and that an instance may therefore trust.
     pub fn written_headers(&self) -> impl Iterator<Item = &'static str> {
-        let of_traces = self.tracer.iter().flat_map(|_| ["traceparent", "tracestate"]);
-        self.sets_request_id.then_some("x-request-id").into_iter().chain(of_traces)
+        let of_traces = self
+            .tracer
+            .iter()
+            .flat_map(|_| ["traceparent", "tracestate"]);
+        self.sets_request_id
+            .then_some("x-request-id")
+            .into_iter()
+            .chain(of_traces)
     }
 }
 
@@ -112,11 +118,13 @@ impl Record {
     }
 
     pub fn note_instance(&self, address: &str) {
-        self.instance.replace(SmallVec::from_slice(address.as_bytes()));
+        self.instance
+            .replace(SmallVec::from_slice(address.as_bytes()));
     }
 
     pub fn note_received(&self, bytes: usize) {
-        self.received_bytes.set(self.received_bytes.get() + bytes as u64);
+        self.received_bytes
+            .set(self.received_bytes.get() + bytes as u64);
     }
 
     pub fn note_sent(&self, bytes: usize) {
@@ -138,7 +146,8 @@ impl Record {
     /// The instance has failed. Before the response, its status will say so.
     pub fn fail(&self) {
         if self.response.get().is_some() {
-            self.problem.replace("the instance did not finish its response".to_owned());
+            self.problem
+                .replace("the instance did not finish its response".to_owned());
         }
     }
 
@@ -157,8 +166,14 @@ impl Record {
             instance: &instance,
             problem: &problem,
         };
-        self.recorder.access_log.iter().for_each(|log| log.write(&summary));
-        self.recorder.tracer.iter().for_each(|tracer| tracer.end(&summary));
+        self.recorder
+            .access_log
+            .iter()
+            .for_each(|log| log.write(&summary));
+        self.recorder
+            .tracer
+            .iter()
+            .for_each(|tracer| tracer.end(&summary));
     }
 }
 
@@ -172,14 +187,22 @@ impl RequestHead {
             host: headers.get(HOST).map(hide_login),
             referer: headers.get(REFERER).map(hide_login),
             user_agent: headers.get(USER_AGENT).cloned(),
-            id: recorder.sets_request_id.then(|| set_request_id(headers, is_trusted)).flatten(),
-            span: recorder.tracer.as_ref().map(|tracer| tracer.begin(headers, is_trusted)),
+            id: recorder
+                .sets_request_id
+                .then(|| set_request_id(headers, is_trusted))
+                .flatten(),
+            span: recorder
+                .tracer
+                .as_ref()
+                .map(|tracer| tracer.begin(headers, is_trusted)),
         }
     }
 
     /// The path and the query.
     pub fn target(&self) -> &str {
-        self.uri.path_and_query().map_or("-", |target| target.as_str())
+        self.uri
+            .path_and_query()
+            .map_or("-", |target| target.as_str())
     }
 
     pub fn protocol(&self) -> &'static str {
@@ -194,13 +217,18 @@ impl RequestHead {
 fn hide_login(url: &HeaderValue) -> HeaderValue {
     match without_login(url.as_bytes()) {
         Cow::Borrowed(_) => url.clone(),
-        Cow::Owned(shown) => shown.try_into().unwrap_or(HeaderValue::from_static("REDACTED")),
+        Cow::Owned(shown) => shown
+            .try_into()
+            .unwrap_or(HeaderValue::from_static("REDACTED")),
     }
 }
 
 /// Empty for a header that is missing.
 pub(crate) fn bytes_of(header: &Option<HeaderValue>) -> &[u8] {
-    header.as_ref().map(HeaderValue::as_bytes).unwrap_or_default()
+    header
+        .as_ref()
+        .map(HeaderValue::as_bytes)
+        .unwrap_or_default()
 }
 
 /// Limits a value from a client, so that one request cannot fill a queue.

@@ -65,15 +65,19 @@ impl Worker {
         mut round: Box<dyn FnMut(Urgency) -> NextRound + Send>,
     ) -> io::Result<Worker> {
         let signal = Arc::<Signal>::default();
-        let worker = Worker { signal: signal.clone() };
-        std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            let (mut next, mut urgency) = (NextRound::OnDemand, Urgency::Idle);
-            while urgency != Urgency::End {
-                urgency = signal.begin_round(&next, gather_time);
-                next = round(urgency);
-                signal.end_round(urgency);
-            }
-        })?;
+        let worker = Worker {
+            signal: signal.clone(),
+        };
+        std::thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || {
+                let (mut next, mut urgency) = (NextRound::OnDemand, Urgency::Idle);
+                while urgency != Urgency::End {
+                    urgency = signal.begin_round(&next, gather_time);
+                    next = round(urgency);
+                    signal.end_round(urgency);
+                }
+            })?;
         Ok(worker)
     }
 
@@ -84,7 +88,10 @@ impl Worker {
     #[cfg(test)]
     pub fn flush(&self) {
         let deadline = Instant::now() + Duration::from_secs(60);
-        assert!(self.signal.wait_for(self.signal.raise(Urgency::Flush), deadline));
+        assert!(
+            self.signal
+                .wait_for(self.signal.raise(Urgency::Flush), deadline)
+        );
     }
 }
 
@@ -111,14 +118,18 @@ impl Signal {
     fn begin_round(&self, next: &NextRound, gather_time: Duration) -> Urgency {
         let mut state = lock(&self.state);
         if matches!(next, NextRound::OnDemand) {
-            let woken = self.changed.wait_while(state, |state| state.urgency == Urgency::Idle);
+            let woken = self
+                .changed
+                .wait_while(state, |state| state.urgency == Urgency::Idle);
             state = woken.unwrap_or_else(PoisonError::into_inner);
         }
         let (time, enough) = match next {
             NextRound::OnDemand | NextRound::Soon => (gather_time, Urgency::Now),
             NextRound::AfterBackoff(time) => (*time, Urgency::Flush),
         };
-        let woken = self.changed.wait_timeout_while(state, time, |state| state.urgency < enough);
+        let woken = self
+            .changed
+            .wait_timeout_while(state, time, |state| state.urgency < enough);
         let (mut state, _) = woken.unwrap_or_else(PoisonError::into_inner);
         state.rounds_begun += 1;
         std::mem::take(&mut state.urgency)
@@ -126,7 +137,11 @@ impl Signal {
 
     fn end_round(&self, urgency: Urgency) {
         let mut state = lock(&self.state);
-        state.rounds_done = if urgency == Urgency::End { u64::MAX } else { state.rounds_begun };
+        state.rounds_done = if urgency == Urgency::End {
+            u64::MAX
+        } else {
+            state.rounds_begun
+        };
         self.changed.notify_all();
     }
 
@@ -134,7 +149,9 @@ impl Signal {
     fn wait_for(&self, round: u64, deadline: Instant) -> bool {
         let time = deadline.saturating_duration_since(Instant::now());
         let is_open = |state: &mut State| state.rounds_done < round;
-        let woken = self.changed.wait_timeout_while(lock(&self.state), time, is_open);
+        let woken = self
+            .changed
+            .wait_timeout_while(lock(&self.state), time, is_open);
         woken.is_ok_and(|(state, _)| state.rounds_done >= round)
     }
 }

@@ -44,7 +44,11 @@ pub struct ClientSlot {
 
 impl ClientSlots {
     pub fn new(slots_max: usize, time_min: Duration) -> Arc<ClientSlots> {
-        Arc::new(ClientSlots { slots_max, time_min, occupants: Mutex::default() })
+        Arc::new(ClientSlots {
+            slots_max,
+            time_min,
+            occupants: Mutex::default(),
+        })
     }
 
     /// Occupies a slot. `ended` is cancelled when the occupant must end.
@@ -54,16 +58,26 @@ impl ClientSlots {
         let number = occupants.next;
         occupants.next += 1;
         if occupants.by_number.len() < self.slots_max || occupants.evict(client, self.time_min) {
-            let occupant = Occupant { client, since: Instant::now(), ended: ended.clone() };
+            let occupant = Occupant {
+                client,
+                since: Instant::now(),
+                ended: ended.clone(),
+            };
             occupants.by_number.insert(number, occupant);
         } else {
             ended.cancel();
         }
-        ClientSlot { ended, slots: self.clone(), number }
+        ClientSlot {
+            ended,
+            slots: self.clone(),
+            number,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Occupants> {
-        self.occupants.lock().unwrap_or_else(PoisonError::into_inner)
+        self.occupants
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -81,13 +95,17 @@ impl Occupants {
     /// Ends the oldest occupant of the client that has most; false if that may stay.
     fn evict(&mut self, client: IpAddr, time_min: Duration) -> bool {
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-        self.by_number.values().for_each(|other| *counts.entry(other.client).or_default() += 1);
+        self.by_number
+            .values()
+            .for_each(|other| *counts.entry(other.client).or_default() += 1);
         let held = counts.get(&client).copied().unwrap_or_default();
         let most = counts.values().max().copied().unwrap_or_default();
         let has_most = |other: &Occupant| counts.get(&other.client) == Some(&most);
         let candidates = self.by_number.iter().filter(|(_, other)| has_most(other));
         let oldest = candidates.min_by_key(|(number, _)| **number);
-        let Some((&number, oldest)) = oldest else { return false };
+        let Some((&number, oldest)) = oldest else {
+            return false;
+        };
         if most <= held + 1 && oldest.since.elapsed() < time_min {
             return false;
         }
@@ -114,7 +132,9 @@ mod tests {
     }
 
     fn ended(slots: &[ClientSlot]) -> Vec<usize> {
-        (0..slots.len()).filter(|at| slots[*at].ended.is_cancelled()).collect()
+        (0..slots.len())
+            .filter(|at| slots[*at].ended.is_cancelled())
+            .collect()
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,7 +18,9 @@ pub struct Clock {
 impl Clock {
     /// A clock that starts now.
     pub fn start() -> Clock {
-        Clock { start: since_boot() }
+        Clock {
+            start: since_boot(),
+        }
     }
 
     /// The time since the start.
@@ -64,7 +66,9 @@ mod tests {
     const DAY_MS: u64 = 24 * 3600 * 1000;
 
     async fn ends_soon(period_ms: Range<u64>) -> bool {
-        timeout(2 * WALL_CLOCK_INTERVAL, sleep_during(period_ms)).await.is_ok()
+        timeout(2 * WALL_CLOCK_INTERVAL, sleep_during(period_ms))
+            .await
+            .is_ok()
     }
 
     #[tokio::test(start_paused = true)]

@@ -17,7 +17,11 @@ pub struct FileStamp {
 impl FileStamp {
     /// Follows links. None if the path is missing, or leads to a directory or a pipe.
     pub fn of(path: impl AsRef<Path>) -> Option<FileStamp> {
-        let found = path.as_ref().metadata().ok().filter(|found| found.is_file())?;
+        let found = path
+            .as_ref()
+            .metadata()
+            .ok()
+            .filter(|found| found.is_file())?;
         Some(FileStamp {
             device: found.dev(),
             inode: found.ino(),

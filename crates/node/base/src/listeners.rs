@@ -84,7 +84,11 @@ mod tests {
             let (mut tries, began) = (0, Instant::now());
             let result = open_at_start(&"127.0.0.1:1", "HTTP", ENDING_TIME_MAX, async || {
                 tries += 1;
-                if tries > attempts { Ok(()) } else { Err(io::ErrorKind::AddrInUse.into()) }
+                if tries > attempts {
+                    Ok(())
+                } else {
+                    Err(io::ErrorKind::AddrInUse.into())
+                }
             });
             (result.await.map_err(|error| error.kind()), began.elapsed())
         };
@@ -97,6 +101,10 @@ mod tests {
         let began = Instant::now();
         let denied = open_at_start(&"127.0.0.1:1", "HTTP", ENDING_TIME_MAX, denied).await;
         assert_eq!(denied.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
-        assert_eq!(began.elapsed(), Duration::ZERO, "only a port in use may become free");
+        assert_eq!(
+            began.elapsed(),
+            Duration::ZERO,
+            "only a port in use may become free"
+        );
     }
 }

@@ -75,13 +75,19 @@ pub struct TaskSet<T> {
 
 impl<T> Default for TaskSet<T> {
     fn default() -> TaskSet<T> {
-        TaskSet { tasks: JoinSet::new(), result: PhantomData }
+        TaskSet {
+            tasks: JoinSet::new(),
+            result: PhantomData,
+        }
     }
 }
 
 impl<T: Send + 'static> TaskSet<T> {
     pub fn spawn(&mut self, work: Task<T>) {
-        spawn_into(&mut self.tasks, Box::pin(async { Box::new(work.await) as AnyResult }));
+        spawn_into(
+            &mut self.tasks,
+            Box::pin(async { Box::new(work.await) as AnyResult }),
+        );
     }
 
     /// Starts work on a thread that may block. Once it has begun, it cannot be aborted.
@@ -196,7 +202,10 @@ mod tests {
         // Like a timeout that has elapsed, it owns the sender even after it has ended.
         let first = boxed(poll_fn(move |_| Poll::Ready(!sender.is_closed())));
         let second = boxed(async { received.await.is_err() });
-        assert_eq!(join_all([first, second]).now_or_never(), Some(vec![true, true]));
+        assert_eq!(
+            join_all([first, second]).now_or_never(),
+            Some(vec![true, true])
+        );
     }
 
     #[tokio::test]

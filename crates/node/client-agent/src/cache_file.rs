@@ -19,11 +19,15 @@ pub fn read<T: DeserializeOwned>(file: &Path, bytes_max: u64) -> Option<T> {
 }
 
 fn read_value<T: DeserializeOwned>(file: &Path, bytes_max: u64) -> io::Result<Option<T>> {
-    let Some(content) = private_file::read_up_to(file, bytes_max)? else { return Ok(None) };
+    let Some(content) = private_file::read_up_to(file, bytes_max)? else {
+        return Ok(None);
+    };
     let checked = content.split_last_chunk::<SHA256_OUTPUT_LEN>();
     let checked = checked.filter(|(bytes, hash)| digest(&SHA256, bytes).as_ref() == *hash);
     let (bytes, _) = checked.ok_or_else(|| io::Error::other("it is damaged"))?;
-    agent_message::decode(bytes).map(Some).map_err(io::Error::other)
+    agent_message::decode(bytes)
+        .map(Some)
+        .map_err(io::Error::other)
 }
 
 /// Writes a value with its checksum.

@@ -41,7 +41,10 @@ pub(super) async fn write_command(
     write: Write,
     work: impl FnOnce(Command, Write) -> AgentWork,
 ) -> Result<Outcome, ClusterError> {
-    check_datacenter(write.datacenter.as_deref(), &link.dialer.greeting.datacenter)?;
+    check_datacenter(
+        write.datacenter.as_deref(),
+        &link.dialer.greeting.datacenter,
+    )?;
     let priority = Priority::of_write(&command, write.source);
     link.check_rate(priority != Priority::Essential)?;
     // Anti-entropy repeats its writes itself, and must not keep the clients of the agent waiting.
@@ -72,7 +75,11 @@ async fn send_signal(
         caller => AgentWork::SignalOf(caller, signal),
     });
     link.admit(priority, work.len())?;
-    match link.request_reply(RequestKind::Read, work.into()).await?.as_ref() {
+    match link
+        .request_reply(RequestKind::Read, work.into())
+        .await?
+        .as_ref()
+    {
         Reply::Signalled(outcome) => Ok(outcome.clone()),
         _ => Err(ClusterError::UnknownRequest),
     }
@@ -86,8 +93,11 @@ async fn export(
     check_datacenter(read.datacenter.as_deref(), &link.dialer.greeting.datacenter)?;
     link.check_rate(true)?;
     let id = random_u64();
-    let kind =
-        if read.consistency == Consistency::Stale { RequestKind::Stale } else { RequestKind::Read };
+    let kind = if read.consistency == Consistency::Stale {
+        RequestKind::Stale
+    } else {
+        RequestKind::Read
+    };
     let request = move |step| {
         let work = match caller.clone() {
             Caller::Anonymous => AgentWork::Export(id, step),
@@ -102,11 +112,16 @@ async fn export(
     let parts = stream::try_unfold(0, move |offset| {
         let reply = request(ExportStep::Part(offset));
         async move {
-            let Reply::ExportPart(Some(part)) = &*reply.await? else { return Ok(None) };
+            let Reply::ExportPart(Some(part)) = &*reply.await? else {
+                return Ok(None);
+            };
             Ok(Some((part.clone(), offset + part.len() as u64)))
         }
     });
-    Ok(Export { head, parts: Box::pin(parts) })
+    Ok(Export {
+        head,
+        parts: Box::pin(parts),
+    })
 }
 
 /// Why an agent without any server in its pool has no leader.
@@ -123,10 +138,17 @@ async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
         return Some(refusal);
     }
     if !link.state().requests.is_connected() {
-        let addresses: Vec<String> = own_cluster.servers.iter().map(ToString::to_string).collect();
+        let addresses: Vec<String> = own_cluster
+            .servers
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         return Some(match addresses.as_slice() {
             [] => NO_SERVER_KNOWN.to_owned(),
-            _ => format!("no server answers at its server port: {}", addresses.join(", ")),
+            _ => format!(
+                "no server answers at its server port: {}",
+                addresses.join(", ")
+            ),
         });
     }
     let work = agent_message::encode(&AgentWork::WhyNoLeader).into();
@@ -147,7 +169,13 @@ impl Cluster for ClientAgent {
             }
             // A server of an earlier version cannot read a note.
             if outcome == Err(ClusterError::UnknownRequest) {
-                let without_note = |caller| send(Write { caller, note: None, ..write.clone() });
+                let without_note = |caller| {
+                    send(Write {
+                        caller,
+                        note: None,
+                        ..write.clone()
+                    })
+                };
                 outcome = self.link.with_token(&write.caller, without_note).await;
             }
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
@@ -178,7 +206,12 @@ impl Cluster for ClientAgent {
             let work = agent_message::encode(&AgentWork::Login(Box::new(login)));
             self.link.check_rate(true)?;
             self.link.admit(Priority::Write, work.len())?;
-            match self.link.request_reply(RequestKind::Once, work.into()).await?.as_ref() {
+            match self
+                .link
+                .request_reply(RequestKind::Once, work.into())
+                .await?
+                .as_ref()
+            {
                 Reply::Login(outcome) => Ok(outcome.clone()),
                 _ => Err(ClusterError::UnknownRequest),
             }
@@ -290,7 +323,11 @@ impl Upkeep for ClientAgent {
         let answers = self.store.lock().copies.answers.bytes();
         let requests = self.link.state().requests.bytes();
         let views = ("views", "caches", self.store.views_bytes());
-        vec![views, ("answers", "caches", answers), ("requests to servers", "queues", requests)]
+        vec![
+            views,
+            ("answers", "caches", answers),
+            ("requests to servers", "queues", requests),
+        ]
     }
 
     fn set_limits(&self, limits: &ClusterLimits) {

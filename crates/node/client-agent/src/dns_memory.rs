@@ -22,12 +22,18 @@ pub(super) struct AgentMemory {
 
 impl AgentMemory {
     pub fn new(reader: Arc<Reader>, caller: Caller) -> AgentMemory {
-        AgentMemory { reader, token: caller.digest(), caller }
+        AgentMemory {
+            reader,
+            token: caller.digest(),
+            caller,
+        }
     }
 
     fn find(&self, query: &Query) -> Option<MemoryCopy> {
         let caller = (&self.caller, &self.token);
-        self.reader.store.step(|it, moment| it.dns.find(&mut it.copies, moment, query, caller))
+        self.reader
+            .store
+            .step(|it, moment| it.dns.find(&mut it.copies, moment, query, caller))
     }
 }
 
@@ -39,8 +45,10 @@ impl Memory for AgentMemory {
             Some(MemoryCopy::Followed(body, _)) => Some(Body::clone(&body)),
             None => {
                 let key = || (query.clone(), self.caller.clone());
-                let spawn =
-                    |max| link.runtime.spawn(boxed(follow(self.reader.clone(), key(), max)));
+                let spawn = |max| {
+                    link.runtime
+                        .spawn(boxed(follow(self.reader.clone(), key(), max)))
+                };
                 let start = |max| AbortOnDropHandle::new(spawn(max));
                 store.step(|it, moment| it.dns.note_miss(&mut it.copies, moment.now, key(), start));
                 None
@@ -49,7 +57,9 @@ impl Memory for AgentMemory {
     }
 
     fn known_services(&self) -> Vec<KnownService> {
-        self.reader.store.step(|it, moment| it.copies.known_services(moment, &self.caller))()
+        self.reader
+            .store
+            .step(|it, moment| it.copies.known_services(moment, &self.caller))()
     }
 
     fn index(&self, query: &Query) -> Option<Index> {
@@ -65,12 +75,22 @@ async fn follow(reader: Arc<Reader>, key: (Query, Caller), max: Duration) {
     // Once the agent is stopping, queries no longer wait.
     while let Some(index) = next.filter(|_| !reader.ending.is_cancelled()) {
         let wait = (index.0 > 0).then_some(Wait { index, max });
-        let result = reader.read(key.0.clone(), Read { wait, ..Read::stale(&key.1) }).await;
+        let result = reader
+            .read(
+                key.0.clone(),
+                Read {
+                    wait,
+                    ..Read::stale(&key.1)
+                },
+            )
+            .await;
         let rights = store.rights(&key.1, Consistency::Stale).await.ok();
         let is_denied = matches!(result, Err(ClusterError::Denied(_)));
         let rows = result.as_ref().ok().map(|shared| shared.answer().clone());
-        next =
-            store.step(|it, at| it.dns.update(&it.copies, at.now, &key, rows, is_denied, rights));
+        next = store.step(|it, at| {
+            it.dns
+                .update(&it.copies, at.now, &key, rows, is_denied, rights)
+        });
         if result.is_err() {
             sleep(RETRY_TIME).await;
         }

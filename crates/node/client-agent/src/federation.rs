@@ -73,7 +73,12 @@ struct DatacenterList {
 impl Federation {
     pub fn new(config: FederationConfig) -> Arc<Federation> {
         let (links, list) = Default::default();
-        Arc::new(Federation { config, runtime: Handle::current(), links, list })
+        Arc::new(Federation {
+            config,
+            runtime: Handle::current(),
+            links,
+            list,
+        })
     }
 
     /// The name of this agent's own datacenter.
@@ -95,7 +100,10 @@ impl Federation {
     /// The names of all datacenters, in the same order.
     pub async fn names(&self) -> Vec<String> {
         let all = self.datacenters().await;
-        let others = all.iter().filter(|it| !it.is_named(self.home())).map(|it| it.name.clone());
+        let others = all
+            .iter()
+            .filter(|it| !it.is_named(self.home()))
+            .map(|it| it.name.clone());
         [self.home().to_owned()].into_iter().chain(others).collect()
     }
 
@@ -155,7 +163,12 @@ impl Federation {
 
     /// Asks a server of this datacenter for the list. Without an answer, the old entries stay.
     async fn refresh_list(&self, list: &mut DatacenterList) {
-        let ask = |call| timeout(LIST_WAIT_MAX, self.config.home.call(call, Caller::Anonymous));
+        let ask = |call| {
+            timeout(
+                LIST_WAIT_MAX,
+                self.config.home.call(call, Caller::Anonymous),
+            )
+        };
         let (datacenters, conflicts) =
             tokio::join!(ask(ServerCall::Datacenters), ask(ServerCall::NameConflicts));
         match conflicts {
@@ -194,7 +207,12 @@ impl Federation {
         let follow = follow(Arc::downgrade(self), name);
         let task = tokio::spawn(boxed(async { _ = tokio::join!(run, follow) }));
         let (agent, used_at) = (Arc::new(agent), Instant::now());
-        Link { agent, servers, used_at, _task: AbortOnDropHandle::new(task) }
+        Link {
+            agent,
+            servers,
+            used_at,
+            _task: AbortOnDropHandle::new(task),
+        }
     }
 
     fn links(&self) -> MutexGuard<'_, HashMap<String, Link>> {
@@ -204,8 +222,15 @@ impl Federation {
 
 impl DatacenterList {
     fn usable(&self, name: &str) -> Result<&Datacenter, ClusterError> {
-        let is_shared = self.conflicts.iter().any(|conflict| conflict.is_about(name));
-        match self.datacenters.iter().find(|datacenter| datacenter.is_named(name)) {
+        let is_shared = self
+            .conflicts
+            .iter()
+            .any(|conflict| conflict.is_about(name));
+        match self
+            .datacenters
+            .iter()
+            .find(|datacenter| datacenter.is_named(name))
+        {
             Some(datacenter) if !is_shared => Ok(datacenter),
             None if self.is_current => Err(ClusterError::NoPathToDatacenter),
             _ => Err(ClusterError::NoLeader),
@@ -249,10 +274,14 @@ pub async fn or_anonymous<T, F: Future<Output = Result<T, ClusterError>>>(
 async fn follow(federation: Weak<Federation>, name: String) {
     loop {
         sleep(REFRESH_INTERVAL).await;
-        let Some(federation) = federation.upgrade() else { return };
+        let Some(federation) = federation.upgrade() else {
+            return;
+        };
         let list = federation.current_list().await;
         let mut links = federation.links();
-        let Some(link) = links.get_mut(&name) else { return };
+        let Some(link) = links.get_mut(&name) else {
+            return;
+        };
         link.use_servers(list.usable(&name).ok());
         if Arc::strong_count(&link.agent) > 1 {
             link.used_at = Instant::now();
@@ -284,7 +313,9 @@ mod tests {
 
     /// Moves the paused clock forward, and runs each timer on the way.
     async fn pass_time(time: Duration) {
-        timeout(time, std::future::pending::<()>()).await.unwrap_err();
+        timeout(time, std::future::pending::<()>())
+            .await
+            .unwrap_err();
     }
 
     #[tokio::test(start_paused = true)]

@@ -95,17 +95,48 @@ impl ClientAgent {
         own_cluster: watch::Receiver<OwnCluster>,
         remote: Option<Remote>,
     ) -> (ClientAgent, Task) {
-        let ClientAgentConfig { datacenter, node, server_wait, access, metrics, rights, views } =
-            config;
-        let greeting = Greeting { process: random_u64(), node, datacenter };
+        let ClientAgentConfig {
+            datacenter,
+            node,
+            server_wait,
+            access,
+            metrics,
+            rights,
+            views,
+        } = config;
+        let greeting = Greeting {
+            process: random_u64(),
+            node,
+            datacenter,
+        };
         let (refusal, foreign_server, keepers, ending, feeds) = Default::default();
-        let dialer = Dialer { access, greeting, own_cluster, refusal, foreign_server, remote };
+        let dialer = Dialer {
+            access,
+            greeting,
+            own_cluster,
+            refusal,
+            foreign_server,
+            remote,
+        };
         let link = Arc::new(ServerLink::new(dialer, server_wait, &metrics));
         let store = Arc::new(CopyStore::open(link.clone(), views, rights));
-        let reader = Arc::new(Reader { link: link.clone(), store: store.clone(), keepers, ending });
+        let reader = Arc::new(Reader {
+            link: link.clone(),
+            store: store.clone(),
+            keepers,
+            ending,
+        });
         register_gauges(&reader, &metrics);
-        let agent = ClientAgent { link: link.clone(), store: store.clone(), reader, feeds };
-        (agent, boxed(async move { tokio::join!(link.run(), store.maintain()).0 }))
+        let agent = ClientAgent {
+            link: link.clone(),
+            store: store.clone(),
+            reader,
+            feeds,
+        };
+        (
+            agent,
+            boxed(async move { tokio::join!(link.run(), store.maintain()).0 }),
+        )
     }
 
     /// Ends all waiting queries, and lets no other wait. To be called before the agent stops.
@@ -146,7 +177,12 @@ impl ClientAgent {
     /// Waits until a server was reachable for the first time.
     pub async fn server_found(&self) {
         // The sender exists as long as this agent.
-        let _ = self.link.has_found_server.subscribe().wait_for(|has_found| *has_found).await;
+        let _ = self
+            .link
+            .has_found_server
+            .subscribe()
+            .wait_for(|has_found| *has_found)
+            .await;
     }
 
     /// Waits until a server is reachable after a time without any.
@@ -186,10 +222,16 @@ impl ClientAgent {
 fn register_gauges(reader: &Arc<Reader>, registry: &Registry) {
     let reader = Arc::downgrade(reader);
     registry.compute(move |gauges| {
-        let Some(reader) = reader.upgrade() else { return };
+        let Some(reader) = reader.upgrade() else {
+            return;
+        };
         let (store, keepers) = (reader.store.clone(), reader.keepers.clone());
         let mut put = |name, count| {
-            gauges.push(ComputedGauge { name, labels: Vec::new(), value: count_as_f64(count) });
+            gauges.push(ComputedGauge {
+                name,
+                labels: Vec::new(),
+                value: count_as_f64(count),
+            });
         };
         put("client.views", store.lock().copies.views.topics().count());
         if store.config.is_keeper {

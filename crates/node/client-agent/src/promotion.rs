@@ -48,8 +48,16 @@ pub async fn promote(
         Ok(_) | Err(ClusterError::UnknownRequest) => {
             let why = PromotionError::EarlierVersion(name.to_owned());
             let (datacenter, obstacles) = (name.to_owned(), vec![why.to_string()]);
-            let report = Promotion { datacenter, obstacles, ..Promotion::default() };
-            return if options.is_dry_run && !options.is_forced { Ok(report) } else { Err(why) };
+            let report = Promotion {
+                datacenter,
+                obstacles,
+                ..Promotion::default()
+            };
+            return if options.is_dry_run && !options.is_forced {
+                Ok(report)
+            } else {
+                Err(why)
+            };
         }
         Err(error) => return Err(error.into()),
     };
@@ -124,9 +132,16 @@ mod tests {
     #[test]
     fn the_loser_of_two_promotions_hears_who_has_won() {
         let (datacenter, previous) = ("north".to_owned(), "east".to_owned());
-        let mut report = Promotion { datacenter, previous, ..Promotion::default() };
+        let mut report = Promotion {
+            datacenter,
+            previous,
+            ..Promotion::default()
+        };
         let mut note = |primary: &str| {
-            note_followers(&mut report, [("north".to_owned(), Some(primary.to_owned()))])
+            note_followers(
+                &mut report,
+                [("north".to_owned(), Some(primary.to_owned()))],
+            )
         };
         assert!(note("east").is_ok() && note("north").is_ok());
         assert!(matches!(note("west"), Err(PromotionError::Overtaken(name)) if name == "west"));

@@ -42,9 +42,14 @@ pub(super) struct Reader {
 impl Reader {
     /// Reads, and waits for a change if `read` says so.
     pub async fn read(&self, query: Query, read: Read) -> ReadResult {
-        check_datacenter(read.datacenter.as_deref(), &self.link.dialer.greeting.datacenter)?;
+        check_datacenter(
+            read.datacenter.as_deref(),
+            &self.link.dialer.greeting.datacenter,
+        )?;
         self.link.check_rate(read.source != Source::Agent)?;
-        self.link.with_token(&read.caller, |caller| self.read_as(&query, &read, caller)).await
+        self.link
+            .with_token(&read.caller, |caller| self.read_as(&query, &read, caller))
+            .await
     }
 
     async fn read_as(&self, query: &Query, read: &Read, caller: Caller) -> ReadResult {
@@ -55,14 +60,31 @@ impl Reader {
         }
         let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
         let (is_blocking, is_internal) = (read.wait.is_some(), read.source == Source::Agent);
-        let mode = ReadMode { accepts_copy, is_blocking, is_internal };
+        let mode = ReadMode {
+            accepts_copy,
+            is_blocking,
+            is_internal,
+        };
         let core = ClientRead::new(query, &read.caller, key, mode);
-        let mut reading = Reading { reader: self, core, query, key, read };
-        let changed = match read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait()) {
+        let mut reading = Reading {
+            reader: self,
+            core,
+            query,
+            key,
+            read,
+        };
+        let changed = match read
+            .wait
+            .filter(|wait| wait.index.0 > 0 && query.can_wait())
+        {
             Some(wait) => reading.await_change(wait).await,
             None => None,
         };
-        let kind = if accepts_copy { RequestKind::Stale } else { RequestKind::Read };
+        let kind = if accepts_copy {
+            RequestKind::Stale
+        } else {
+            RequestKind::Read
+        };
         let answer = match changed {
             Some(rows) => reading.remember(rows).await,
             // If the time is over, the client gets the current answer. The box keeps waits small.
@@ -83,13 +105,24 @@ impl Reader {
         read: &Read,
     ) -> ReadResult {
         let mut changed = None;
-        if let Some(wait) = read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait()) {
+        if let Some(wait) = read
+            .wait
+            .filter(|wait| wait.index.0 > 0 && query.can_wait())
+        {
             let change = self.request(key, read, RequestKind::Wait, wait.index.0);
             let change = timeout(wait_time(wait.max, random_u64()), change);
-            changed = remote.ending.run_until_cancelled(change).await.and_then(Result::ok);
+            changed = remote
+                .ending
+                .run_until_cancelled(change)
+                .await
+                .and_then(Result::ok);
         }
         let is_stale = read.consistency == Consistency::Stale;
-        let kind = if is_stale { RequestKind::Stale } else { RequestKind::Read };
+        let kind = if is_stale {
+            RequestKind::Stale
+        } else {
+            RequestKind::Read
+        };
         match changed {
             Some(rows) => rows?.decode().await,
             None => self.request(key, read, kind, 0).await?.decode().await,
@@ -97,17 +130,32 @@ impl Reader {
     }
 
     async fn request(&self, key: &Bytes, read: &Read, kind: RequestKind, after: u64) -> RowsResult {
-        let seen_at =
-            if kind == RequestKind::Stale { self.link.state().contact.seen_at } else { 0 };
-        let sent = AgentRead { query: key.clone(), consistency: read.consistency, after, seen_at };
+        let seen_at = if kind == RequestKind::Stale {
+            self.link.state().contact.seen_at
+        } else {
+            0
+        };
+        let sent = AgentRead {
+            query: key.clone(),
+            consistency: read.consistency,
+            after,
+            seen_at,
+        };
         self.link.request_rows(kind, read.source, sent).await
     }
 
     async fn confirm_view(&self, query: FeedQuery, caller: &Caller) -> Result<(), ClusterError> {
         let request = Query::Feed(Box::new(query.clone()));
-        let answer = self.link.request_own(&request, caller, Consistency::Stale).await?;
+        let answer = self
+            .link
+            .request_own(&request, caller, Consistency::Stale)
+            .await?;
         let (at, batch) = (answer.answer().at, batch_of(answer)?);
-        self.store.step(|it, now| it.copies.views.confirm(now.heard, (&query, caller), &batch, at));
+        self.store.step(|it, now| {
+            it.copies
+                .views
+                .confirm(now.heard, (&query, caller), &batch, at)
+        });
         Ok(())
     }
 }
@@ -141,18 +189,38 @@ impl Reading<'_> {
                     WaitStep::Done => return None,
                 }
             };
-            let _ = ending.run_until_cancelled(timeout_at(until, view.changed())).await?.ok()?;
+            let _ = ending
+                .run_until_cancelled(timeout_at(until, view.changed()))
+                .await?
+                .ok()?;
         }
-        let change = self.reader.request(self.key, self.read, RequestKind::Wait, index.0);
-        ending.run_until_cancelled(timeout_at(until, change)).await?.ok()
+        let change = self
+            .reader
+            .request(self.key, self.read, RequestKind::Wait, index.0);
+        ending
+            .run_until_cancelled(timeout_at(until, change))
+            .await?
+            .ok()
     }
 
     async fn answer(&mut self, kind: RequestKind) -> ReadResult {
-        let Reading { reader, query, key, read, .. } = *self;
+        let Reading {
+            reader,
+            query,
+            key,
+            read,
+            ..
+        } = *self;
         let (Reader { store, keepers, .. }, caller) = (reader, &read.caller);
-        let contact = |age| Contact { known_leader: false, last_contact_ms: whole_ms(age) };
+        let contact = |age| Contact {
+            known_leader: false,
+            last_contact_ms: whole_ms(age),
+        };
         let aged = |answer, age| Arc::new(SharedAnswer::of_server(answer, contact(age)));
-        let no_server = |is_pending| ReadInput::NoServer { is_pending, keepers: keepers.access() };
+        let no_server = |is_pending| ReadInput::NoServer {
+            is_pending,
+            keepers: keepers.access(),
+        };
         // It is sent when it is first awaited, and stays pending while copies are tried.
         let mut request = pin!(reader.request(key, read, kind, 0));
         let (mut input, mut failure) = (ReadInput::Start, NoLeader);
@@ -171,7 +239,9 @@ impl Reading<'_> {
                     None => ReadInput::KeeperList(None),
                 },
                 ReadStep::FromLastAnswer(rows, age) => {
-                    return Arc::new(ReceivedRows::new(rows, contact(age))).decode().await;
+                    return Arc::new(ReceivedRows::new(rows, contact(age)))
+                        .decode()
+                        .await;
                 }
                 ReadStep::ConfirmView(feed, wait_max) => {
                     match timeout(wait_max, Box::pin(reader.confirm_view(feed, caller))).await {
@@ -218,13 +288,21 @@ impl Reading<'_> {
             return Ok(answer);
         }
         let confirmed = store.step(|it, moment| {
-            self.core.note_answer(&mut it.copies, moment, &answer.answer().body);
+            self.core
+                .note_answer(&mut it.copies, moment, &answer.answer().body);
             let age = Duration::from_millis(rows.contact.last_contact_ms);
-            Confirmation { at: moment.now, age }
+            Confirmation {
+                at: moment.now,
+                age,
+            }
         });
         if let Ok(rights) = store.rights(&self.read.caller, Consistency::Stale).await {
-            let last =
-                RememberedAnswer { rows: rows.bytes.clone(), confirmed, rights, version: None };
+            let last = RememberedAnswer {
+                rows: rows.bytes.clone(),
+                confirmed,
+                rights,
+                version: None,
+            };
             store.lock().copies.answers.put(self.key.clone(), last);
         }
         Ok(answer)

@@ -20,7 +20,12 @@ pub struct PoolChanges {
 
 /// Keeps the cluster and the list of its servers up to date until this agent has left the pool.
 pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
-    let PoolChanges { mut members, mut knows_pool, mut found, datacenter } = pool;
+    let PoolChanges {
+        mut members,
+        mut knows_pool,
+        mut found,
+        datacenter,
+    } = pool;
     let (mut is_reported, mut replacement, start) = (false, Replacement::default(), Instant::now());
     loop {
         let mut own_cluster = list.borrow().clone();

@@ -57,7 +57,11 @@ pub struct ViewsConfig {
 
 impl Default for ViewsConfig {
     fn default() -> ViewsConfig {
-        ViewsConfig { data_dir: None, age_max: Duration::MAX, is_keeper: false }
+        ViewsConfig {
+            data_dir: None,
+            age_max: Duration::MAX,
+            is_keeper: false,
+        }
     }
 }
 
@@ -88,9 +92,23 @@ impl CopyStore {
         let (saved, age_max) = (config.data_dir.as_ref().and_then(read), config.age_max);
         let views = Views::restore(saved.unwrap_or_default(), wall_ms(), age_max);
         let resolver = rights.resolver.clone();
-        let copies = Copies { views, rights, age_max, ..Copies::default() };
-        let state = Mutex::new(StoreState { copies, ..StoreState::default() });
-        CopyStore { link, config, resolver, state, saving: Default::default() }
+        let copies = Copies {
+            views,
+            rights,
+            age_max,
+            ..Copies::default()
+        };
+        let state = Mutex::new(StoreState {
+            copies,
+            ..StoreState::default()
+        });
+        CopyStore {
+            link,
+            config,
+            resolver,
+            state,
+            saving: Default::default(),
+        }
     }
 
     pub fn views_bytes(&self) -> usize {
@@ -116,8 +134,10 @@ impl CopyStore {
         for effect in state.copies.views.take_effects() {
             match effect {
                 ViewEffect::Start(id) => {
-                    let task =
-                        self.link.runtime.spawn(boxed(view_stream::run(self.clone(), id.clone())));
+                    let task = self
+                        .link
+                        .runtime
+                        .spawn(boxed(view_stream::run(self.clone(), id.clone())));
                     state.streams.insert(id, AbortOnDropHandle::new(task));
                 }
                 ViewEffect::Stop(id) => drop(state.streams.remove(&id)),
@@ -133,7 +153,9 @@ impl CopyStore {
         let key = encode_query(query, caller);
         if self.lock().copies.is_outdated(&key, found) {
             let (moment, rows) = (self.link.moment(), encode_answer(&answer, usize::MAX));
-            self.lock().copies.replace_answer(&moment, key, caller, found, rows);
+            self.lock()
+                .copies
+                .replace_answer(&moment, key, caller, found, rows);
         }
         Some(answer)
     }
@@ -145,7 +167,9 @@ impl CopyStore {
         query: &Query,
         caller: &Caller,
     ) -> Option<Arc<SharedAnswer>> {
-        let Found { content, version, .. } = found;
+        let Found {
+            content, version, ..
+        } = found;
         self.link.note_shown_at(content.changed_at.0);
         let is_current =
             |(of, answer): &mut (u64, Arc<SharedAnswer>)| (of == version).then(|| answer.clone());
@@ -156,7 +180,9 @@ impl CopyStore {
         let bytes =
             ANSWER_FIXED_BYTES + ENCODED_FACTOR * content.rows.bytes() + encoded_bytes(query);
         let answer = Arc::new(SharedAnswer::from(CountedAnswer::from(answer)));
-        self.lock().answers.insert(query.clone(), (*version, answer.clone()), bytes);
+        self.lock()
+            .answers
+            .insert(query.clone(), (*version, answer.clone()), bytes);
         Some(answer)
     }
 
@@ -188,8 +214,10 @@ impl CopyStore {
                 Ok(rights)
             }
             RightsStep::AskServer { wait_max, outdated } => {
-                let renewal =
-                    timeout(wait_max.unwrap_or(Duration::MAX), self.renew(caller, consistency));
+                let renewal = timeout(
+                    wait_max.unwrap_or(Duration::MAX),
+                    self.renew(caller, consistency),
+                );
                 match renewal.await.unwrap_or(Err(ClusterError::NoLeader)) {
                     Err(error @ (ClusterError::NoLeader | ClusterError::LeadershipLost)) => self
                         .lock()
@@ -232,10 +260,16 @@ impl CopyStore {
                 if moment.is_connected {
                     state.copies.views.sweep(moment.now);
                 }
-                state.waiting.retain(|_, sender| sender.receiver_count() > 0);
+                state
+                    .waiting
+                    .retain(|_, sender| sender.receiver_count() > 0);
                 (state.copies.views.revisions(), moment.now)
             });
-            let interval = if rows == saved.1 { SAVE_AGES_INTERVAL } else { SAVE_ROWS_INTERVAL };
+            let interval = if rows == saved.1 {
+                SAVE_AGES_INTERVAL
+            } else {
+                SAVE_ROWS_INTERVAL
+            };
             if grants != saved.0 || saved_at + interval <= now {
                 (saved, saved_at) = ((grants, rows), now);
                 self.save().await;
@@ -244,9 +278,16 @@ impl CopyStore {
     }
 
     pub async fn save(&self) {
-        let Some(file) = self.config.data_dir.as_ref().map(|dir| dir.join(FILE)) else { return };
+        let Some(file) = self.config.data_dir.as_ref().map(|dir| dir.join(FILE)) else {
+            return;
+        };
         let _turn = self.saving.lock().await;
-        let Moment { now, wall_ms, heard, .. } = self.link.moment();
+        let Moment {
+            now,
+            wall_ms,
+            heard,
+            ..
+        } = self.link.moment();
         let saved = self.lock().copies.views.save(now, wall_ms, heard.age(now));
         if !saved.is_empty() || file.exists() {
             let _ = spawn_blocking(move || cache_file::write(&file, &saved)).await;

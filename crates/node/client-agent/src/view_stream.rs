@@ -26,8 +26,10 @@ pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
     while let Some((query, caller)) = store.step(|it, _| it.copies.views.subscription(&id)) {
         let topic = query.topics.first().cloned();
         let ended = follow(&store, &id, query, &caller).await;
-        let is_overloaded =
-            matches!(ended, Err(ClusterError::Overloaded | ClusterError::TooManyWait));
+        let is_overloaded = matches!(
+            ended,
+            Err(ClusterError::Overloaded | ClusterError::TooManyWait)
+        );
         store.step(|StoreState { copies, .. }, moment| {
             copies.views.lose(&id, moment.heard);
             match ended {
@@ -45,8 +47,12 @@ pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
                 }
             }
         });
-        sleep(if is_overloaded { wait_time(OVERLOAD_PAUSE, random_u64()) } else { RESTART_PAUSE })
-            .await;
+        sleep(if is_overloaded {
+            wait_time(OVERLOAD_PAUSE, random_u64())
+        } else {
+            RESTART_PAUSE
+        })
+        .await;
     }
 }
 

@@ -48,7 +48,9 @@ impl Export {
         let started = background::spawn("export", move || {
             let _permit = permit;
             let _ = counted.send(view.backup_bytes(has_secrets));
-            let rows = view.backup_rows().filter(|row| has_secrets || !row.is_secret());
+            let rows = view
+                .backup_rows()
+                .filter(|row| has_secrets || !row.is_secret());
             let mut rows = rows.peekable();
             while rows.peek().is_some() {
                 let mut part = Vec::with_capacity(PART_BYTES + PART_BYTES / 8);
@@ -66,10 +68,16 @@ impl Export {
         let (sender, mut parts) = mpsc::channel(1);
         spawn(boxed(async move {
             while let Some(part) = encoded.recv().await
-                && sender.send_timeout(Ok(part), EXPORT_PAUSE_MAX).await.is_ok()
+                && sender
+                    .send_timeout(Ok(part), EXPORT_PAUSE_MAX)
+                    .await
+                    .is_ok()
             {}
         }));
         let parts = stream::poll_fn(move |context| parts.poll_recv(context)).boxed();
-        Ok(Export { head: ExportHead { index, term, bytes }, parts })
+        Ok(Export {
+            head: ExportHead { index, term, bytes },
+            parts,
+        })
     }
 }

@@ -137,7 +137,10 @@ pub trait ClusterStatus: Send + Sync + 'static {
     /// On a client agent it is that of the server that answered last.
     fn contact(&self) -> Contact {
         let status = self.status();
-        Contact { known_leader: status.leader.is_some(), last_contact_ms: status.last_contact_ms }
+        Contact {
+            known_leader: status.leader.is_some(),
+            last_contact_ms: status.last_contact_ms,
+        }
     }
 }
 
@@ -218,7 +221,9 @@ impl Memory for (Arc<View>, Rights) {
     }
 
     fn index(&self, query: &Query) -> Option<Index> {
-        self.0.indexes(query).map(|indexes| indexes.answer.max(self.0.acl().index()))
+        self.0
+            .indexes(query)
+            .map(|indexes| indexes.answer.max(self.0.acl().index()))
     }
 }
 

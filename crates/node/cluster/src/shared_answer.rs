@@ -70,7 +70,10 @@ impl SharedAnswer {
     /// The answer of a server, on a client agent.
     pub fn of_server(answer: Answer, contact: Contact) -> SharedAnswer {
         let answer = CountedAnswer::from(answer);
-        SharedAnswer { contact: Some(contact), ..SharedAnswer::from(answer) }
+        SharedAnswer {
+            contact: Some(contact),
+            ..SharedAnswer::from(answer)
+        }
     }
 
     /// The same for callers in another datacenter.
@@ -82,7 +85,10 @@ impl SharedAnswer {
         if let Body::Catalog(rows) = &mut answer.body {
             tribune_state::catalog::translate_body(rows);
         }
-        Arc::new(SharedAnswer::of_server(answer, self.contact.unwrap_or_default()))
+        Arc::new(SharedAnswer::of_server(
+            answer,
+            self.contact.unwrap_or_default(),
+        ))
     }
 
     /// The contact of the server that answered with the leader; none if that of the agent holds.
@@ -97,7 +103,9 @@ impl SharedAnswer {
 
     /// True if this form is already encoded.
     pub fn is_encoded(&self, form: usize) -> bool {
-        self.encodings.get(form).is_some_and(|cell| cell.get().is_some())
+        self.encodings
+            .get(form)
+            .is_some_and(|cell| cell.get().is_some())
     }
 
     /// The bytes of a form, encoded now if necessary. Forms from `FORMS` on are not shared.
@@ -115,7 +123,9 @@ impl SharedAnswer {
         form: usize,
         render: impl FnOnce(&Answer) -> Result<Bytes, E>,
     ) -> Result<Bytes, E> {
-        let Some(cell) = self.encodings.get(form) else { return render(self.answer()) };
+        let Some(cell) = self.encodings.get(form) else {
+            return render(self.answer());
+        };
         if let Some(bytes) = cell.get() {
             return Ok(bytes.clone());
         }
@@ -131,7 +141,10 @@ impl SharedAnswer {
     /// The encoding with this name, if it exists.
     pub fn named_encoding(&self, name: &str) -> Option<Bytes> {
         let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
-        named.iter().find(|(known, _)| **known == *name).map(|(_, bytes)| bytes.clone())
+        named
+            .iter()
+            .find(|(known, _)| **known == *name)
+            .map(|(_, bytes)| bytes.clone())
     }
 
     /// The encoding with this name, made now if necessary. Protocols other than HTTP name theirs.
@@ -182,7 +195,10 @@ impl SharedAnswer {
         }
         let reserve = |memory: &Arc<Semaphore>| {
             let bytes = u32::try_from(encoded_bytes(self.answer())).unwrap_or(u32::MAX);
-            memory.clone().try_acquire_many_owned(bytes).map_err(|_| ClusterError::Overloaded)
+            memory
+                .clone()
+                .try_acquire_many_owned(bytes)
+                .map_err(|_| ClusterError::Overloaded)
         };
         let reserved = memory.map(reserve).transpose()?;
         let bytes = encode_answer(self.answer(), bytes_max(&self.answer().body));
@@ -194,7 +210,9 @@ impl SharedAnswer {
 }
 
 fn bytes_max(body: &Body) -> usize {
-    let Body::Copies(Some(changes)) = body else { return ANSWER_BYTES_MAX };
+    let Body::Copies(Some(changes)) = body else {
+        return ANSWER_BYTES_MAX;
+    };
     match changes.rows.first().map(|first| &first.row) {
         Some(CopiedRow::Entry(_)) => COPIED_ENTRIES_BYTES_MAX,
         _ => ANSWER_BYTES_MAX,
@@ -220,7 +238,10 @@ impl<T> Rows<T> {
 
     /// Another handle of the same answer. `clone` would copy the rows.
     pub fn share(&self) -> Self {
-        Rows { shared: self.shared.clone(), rows: self.rows }
+        Rows {
+            shared: self.shared.clone(),
+            rows: self.rows,
+        }
     }
 
     pub fn shared(&self) -> &Arc<SharedAnswer> {
@@ -231,7 +252,10 @@ impl<T> Rows<T> {
 impl<T> Deref for Rows<T> {
     type Target = T;
 
-    #[expect(clippy::expect_used, reason = "`of` has found them, and an answer never changes")]
+    #[expect(
+        clippy::expect_used,
+        reason = "`of` has found them, and an answer never changes"
+    )]
     fn deref(&self) -> &T {
         (self.rows)(&self.shared.answer().body).expect("the rows")
     }
@@ -248,14 +272,24 @@ mod tests {
     #[test]
     fn the_bytes_for_agents_need_memory_once_and_as_long_as_the_answer_exists() {
         let (index, body) = (Index(1), Body::ConnectRoots(Vec::new()));
-        let answer =
-            Answer { index, index_without_wait: index, at: LogIndex(1), body, is_filtered: false };
+        let answer = Answer {
+            index,
+            index_without_wait: index,
+            at: LogIndex(1),
+            body,
+            is_filtered: false,
+        };
         let answer = SharedAnswer::of_server(answer, Contact::default());
         let bytes = encoded_bytes(answer.answer());
         let memory = Arc::new(Semaphore::new(bytes - 1));
-        assert_eq!(answer.encoded_for_agents(Some(&memory)), Err(ClusterError::Overloaded));
+        assert_eq!(
+            answer.encoded_for_agents(Some(&memory)),
+            Err(ClusterError::Overloaded)
+        );
         memory.add_permits(1);
-        let encoded = answer.encoded_for_agents(Some(&memory)).expect("there is memory");
+        let encoded = answer
+            .encoded_for_agents(Some(&memory))
+            .expect("there is memory");
         assert_eq!(answer.encoded_for_agents(Some(&memory)), Ok(encoded));
         assert_eq!(memory.available_permits(), 0);
         drop(answer);
@@ -265,18 +299,35 @@ mod tests {
     #[test]
     fn a_named_encoding_is_found_while_another_is_made() {
         let (index, body) = (Index(1), Body::ConnectRoots(Vec::new()));
-        let answer =
-            Answer { index, index_without_wait: index, at: LogIndex(1), body, is_filtered: false };
+        let answer = Answer {
+            index,
+            index_without_wait: index,
+            at: LogIndex(1),
+            body,
+            is_filtered: false,
+        };
         let answer = SharedAnswer::of_server(answer, Contact::default());
         let first = answer.encode_as("first", || Ok::<_, ()>(Bytes::from("bytes")));
-        assert_eq!(answer.encode_as("second", || answer.named_encoding("first").ok_or(())), first);
+        assert_eq!(
+            answer.encode_as("second", || answer.named_encoding("first").ok_or(())),
+            first
+        );
     }
 
     fn first_copy(rows: &[Arc<EntryRow>]) -> Body {
-        let position = EpochIndex { epoch: 1, index: Index(1) };
-        let version = RowVersion { created: position, changed: position, branch: 0 };
-        let copied =
-            |row: &Arc<EntryRow>| VersionedRow { row: CopiedRow::Entry(row.clone()), version };
+        let position = EpochIndex {
+            epoch: 1,
+            index: Index(1),
+        };
+        let version = RowVersion {
+            created: position,
+            changed: position,
+            branch: 0,
+        };
+        let copied = |row: &Arc<EntryRow>| VersionedRow {
+            row: CopiedRow::Entry(row.clone()),
+            version,
+        };
         let head = SourceHead {
             position,
             lineage: Default::default(),
@@ -311,12 +362,21 @@ mod tests {
         });
         let rows = vec![row; 128];
         for (body, expected) in [
-            (Body::Entries(rows[..64].to_vec()), Err(ClusterError::AnswerTooLong)),
+            (
+                Body::Entries(rows[..64].to_vec()),
+                Err(ClusterError::AnswerTooLong),
+            ),
             (first_copy(&rows[..127]), Ok(127)),
             (first_copy(&rows), Err(ClusterError::AnswerTooLong)),
         ] {
             let (index, at) = (Index(1), LogIndex(1));
-            let answer = Answer { index, index_without_wait: index, at, body, is_filtered: false };
+            let answer = Answer {
+                index,
+                index_without_wait: index,
+                at,
+                body,
+                is_filtered: false,
+            };
             let encoded =
                 SharedAnswer::of_server(answer, Contact::default()).encoded_for_agents(None);
             assert_eq!(encoded.map(|bytes| bytes.len() >> 20), expected);

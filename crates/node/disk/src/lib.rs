@@ -58,7 +58,10 @@ struct OpenFile {
 impl OpenFile {
     fn is_in_place(&mut self) -> bool {
         let statuses = statuses(&self.path, &self.file);
-        if statuses[1].as_ref().is_ok_and(|opened| opened.len < self.len_min) {
+        if statuses[1]
+            .as_ref()
+            .is_ok_and(|opened| opened.len < self.len_min)
+        {
             // For good: a copy that somebody puts back would lack the last writes.
             self.len_min = u64::MAX;
             return false;
@@ -91,7 +94,13 @@ impl FileDisk {
         let failed = |error: io::Error| translate("open", &root.to_string_lossy(), &error);
         let directory = File::open(root).map_err(failed)?;
         let open = Mutex::new(SortedMap::new());
-        Ok(FileDisk { shared: Arc::new(Shared { root: root.to_owned(), directory, open }) })
+        Ok(FileDisk {
+            shared: Arc::new(Shared {
+                root: root.to_owned(),
+                directory,
+                open,
+            }),
+        })
     }
 
     /// The directory.
@@ -122,7 +131,10 @@ impl FileDisk {
 
     /// No call panics while it holds the lock, so the map of a poisoned lock is still consistent.
     fn files(&self) -> MutexGuard<'_, SortedMap<String, OpenFile>> {
-        self.shared.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared
+            .open
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Opens a file if necessary, and calls a function with the lock.
@@ -140,7 +152,11 @@ impl FileDisk {
         let path = self.path(name);
         let file = OpenOptions::new().read(true).write(true).open(&path);
         let file = Arc::new(file.map_err(failed)?);
-        let open = OpenFile { len_min: file.metadata().map_err(failed)?.len(), file, path };
+        let open = OpenFile {
+            len_min: file.metadata().map_err(failed)?.len(),
+            file,
+            path,
+        };
         Ok(call(files.entry(name.to_owned()).or_insert(open)))
     }
 
@@ -165,15 +181,23 @@ impl FileDisk {
         flat(name)?;
         let mut files = self.files();
         let path = self.path(name);
-        let created =
-            OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path);
+        let created = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path);
         let file = created.map_err(|error| match translate("create", name, &error) {
             DiskError::NotFound { .. } => DiskError::Removed,
             other => other,
         })?;
         // Insert the file before the prefill, which takes long and must not hold the lock.
         let file = Arc::new(file);
-        let open = OpenFile { file: Arc::clone(&file), path: path.clone(), len_min: 0 };
+        let open = OpenFile {
+            file: Arc::clone(&file),
+            path: path.clone(),
+            len_min: 0,
+        };
         files.insert(name.to_owned(), open);
         drop(files);
         FileDisk::prefill(&file, len, page).map_err(|error| {
@@ -231,7 +255,9 @@ impl Disk for FileDisk {
 
     fn len(&self, name: &str) -> Result<u64, DiskError> {
         let metadata = self.file(name)?.metadata();
-        Ok(metadata.map_err(|error| translate("stat", name, &error))?.len())
+        Ok(metadata
+            .map_err(|error| translate("stat", name, &error))?
+            .len())
     }
 
     fn read(&self, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
@@ -284,7 +310,13 @@ impl Disk for FileDisk {
         let renamed = fs::rename(self.path(from), self.path(to));
         renamed.map_err(|error| translate("rename", from, &error))?;
         match files.remove(from) {
-            Some(open) => files.insert(to.to_owned(), OpenFile { path: self.path(to), ..open }),
+            Some(open) => files.insert(
+                to.to_owned(),
+                OpenFile {
+                    path: self.path(to),
+                    ..open
+                },
+            ),
             None => files.remove(to),
         };
         Ok(())
@@ -333,20 +365,30 @@ fn incompressible_page() -> [u8; PREFILL_BYTES] {
 fn is_same(statuses: [io::Result<FileStatus>; 2]) -> bool {
     match statuses {
         [Ok(there), Ok(opened)] => there.id == opened.id,
-        [Err(error), _] => {
-            !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
-        }
+        [Err(error), _] => !matches!(
+            error.kind(),
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+        ),
         [Ok(_), Err(_)] => true,
     }
 }
 
 /// Creates a directory and its missing parents, and syncs each one's parent.
 pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
-    let missing: Vec<&Path> = path.ancestors().take_while(|above| !above.exists()).collect();
-    for part in missing.into_iter().rev().filter(|part| !part.as_os_str().is_empty()) {
+    let missing: Vec<&Path> = path
+        .ancestors()
+        .take_while(|above| !above.exists())
+        .collect();
+    for part in missing
+        .into_iter()
+        .rev()
+        .filter(|part| !part.as_os_str().is_empty())
+    {
         // With `recursive`, it is not an error if another agent has just created the same parent.
         DirBuilder::new().recursive(true).mode(0o700).create(part)?;
-        let parent = part.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let parent = part
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty());
         sync_all(&File::open(parent.unwrap_or(Path::new(".")))?)?;
     }
     Ok(())
@@ -356,7 +398,11 @@ pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
 fn flat(name: &str) -> Result<(), DiskError> {
     if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\0']) {
         let text = "this is not a plain file name".to_owned();
-        return Err(DiskError::Io { call: "open", name: name.to_owned(), text });
+        return Err(DiskError::Io {
+            call: "open",
+            name: name.to_owned(),
+            text,
+        });
     }
     Ok(())
 }
@@ -368,13 +414,20 @@ fn translate(call: &'static str, name: &str, error: &io::Error) -> DiskError {
         Some(Errno::ROFS) => DiskError::ReadOnly,
         Some(Errno::NOENT) => DiskError::NotFound { name },
         Some(Errno::EXIST) => DiskError::Exists { name },
-        _ => DiskError::Io { call, name, text: error.to_string() },
+        _ => DiskError::Io {
+            call,
+            name,
+            text: error.to_string(),
+        },
     }
 }
 
 /// Whatever the reason, a full disk included: the kernel may have dropped what it could not write.
 fn sync_failed(name: &str, error: &io::Error) -> DiskError {
-    DiskError::SyncFailed { name: name.to_owned(), text: error.to_string() }
+    DiskError::SyncFailed {
+        name: name.to_owned(),
+        text: error.to_string(),
+    }
 }
 
 #[cfg(test)]

@@ -36,15 +36,26 @@ impl DirLock {
     /// # Errors
     /// [`LockError::Held`] while any process, this one included, holds the lock.
     pub fn acquire(path: &Path) -> Result<DirLock, LockError> {
-        let failed = |source: io::Error| LockError::Io { path: path.to_owned(), source };
+        let failed = |source: io::Error| LockError::Io {
+            path: path.to_owned(),
+            source,
+        };
         super::make_directory(path).map_err(failed)?;
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        options
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600);
         let mut file = options.open(path.join(NAME)).map_err(failed)?;
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err(LockError::Held { path: path.to_owned(), pid: read_pid(&mut file) });
+                return Err(LockError::Held {
+                    path: path.to_owned(),
+                    pid: read_pid(&mut file),
+                });
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
@@ -54,8 +65,13 @@ impl DirLock {
 }
 
 fn write_pid(file: &mut File) -> io::Result<()> {
-    let written = file.rewind().and_then(|()| write!(file, "{}", std::process::id()));
-    match written.and_then(|()| file.stream_position()).and_then(|end| file.set_len(end)) {
+    let written = file
+        .rewind()
+        .and_then(|()| write!(file, "{}", std::process::id()));
+    match written
+        .and_then(|()| file.stream_position())
+        .and_then(|end| file.set_len(end))
+    {
         // A server with a full disk must start, so that clients can read and delete data.
         Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
         result => result,
@@ -70,5 +86,8 @@ fn read_pid(file: &mut File) -> Option<u32> {
 }
 
 fn named(pid: &Option<u32>) -> String {
-    pid.map_or_else(|| "another process".to_owned(), |pid| format!("process {pid}"))
+    pid.map_or_else(
+        || "another process".to_owned(),
+        |pid| format!("process {pid}"),
+    )
 }

@@ -52,7 +52,12 @@ fn a_created_file_has_its_size_allocated_on_disk() {
     disk.create("file", bytes).unwrap();
     disk.sync("file").unwrap();
     assert_eq!(disk.len("file").unwrap(), bytes);
-    assert!(disk.read("file", 0, usize::MAX).unwrap().iter().all(|byte| *byte == 0));
+    assert!(
+        disk.read("file", 0, usize::MAX)
+            .unwrap()
+            .iter()
+            .all(|byte| *byte == 0)
+    );
     let blocks = fs::metadata(disk.path("file")).unwrap().blocks();
     assert!(blocks * 512 >= bytes, "{blocks} blocks are reserved");
 }
@@ -70,7 +75,11 @@ fn reserved_space_can_be_neither_compressed_nor_shared() {
     assert_eq!(pages.len(), 8, "no page occurs twice");
     for page in pages {
         let values: std::collections::BTreeSet<&u8> = page.iter().collect();
-        assert!(values.len() > 200, "a page has only {} different bytes", values.len());
+        assert!(
+            values.len() > 200,
+            "a page has only {} different bytes",
+            values.len()
+        );
     }
 }
 
@@ -90,13 +99,23 @@ fn bytes_are_read_where_they_were_written() {
 fn missing_existing_and_invalid_names_have_different_errors() {
     let scratch = Scratch::new();
     let mut disk = FileDisk::open(&scratch.0).unwrap();
-    let missing = DiskError::NotFound { name: "none".into() };
+    let missing = DiskError::NotFound {
+        name: "none".into(),
+    };
     assert_eq!(disk.len("none"), Err(missing.clone()));
     assert_eq!(disk.remove("none"), Err(missing));
     disk.create("file", 0).unwrap();
-    assert_eq!(disk.create("file", 0), Err(DiskError::Exists { name: "file".into() }));
+    assert_eq!(
+        disk.create("file", 0),
+        Err(DiskError::Exists {
+            name: "file".into()
+        })
+    );
     for path in ["", ".", "..", "../file", "a/b"] {
-        assert!(matches!(disk.create(path, 0), Err(DiskError::Io { .. })), "{path:?}");
+        assert!(
+            matches!(disk.create(path, 0), Err(DiskError::Io { .. })),
+            "{path:?}"
+        );
     }
 }
 
@@ -113,7 +132,13 @@ fn clones_follow_a_rename_that_replaces_a_file_they_had_open() {
     disk.rename("new", "old").unwrap();
     assert_eq!(other.read("old", 0, 9).unwrap(), b"new");
     other.write("old", 3, b"er").unwrap();
-    assert_eq!(FileDisk::open(&scratch.0).unwrap().read("old", 0, 9).unwrap(), b"newer");
+    assert_eq!(
+        FileDisk::open(&scratch.0)
+            .unwrap()
+            .read("old", 0, 9)
+            .unwrap(),
+        b"newer"
+    );
     assert_eq!(disk.list().unwrap(), ["old"]);
     disk.sync_dir().unwrap();
 }
@@ -122,18 +147,29 @@ fn clones_follow_a_rename_that_replaces_a_file_they_had_open() {
 fn a_full_disk_and_a_broken_one_have_different_errors() {
     for errno in [Errno::NOSPC, Errno::DQUOT] {
         assert_eq!(translate("write", "a", &errno.into()), DiskError::Full);
-        assert!(matches!(sync_failed("a", &errno.into()), DiskError::SyncFailed { .. }));
+        assert!(matches!(
+            sync_failed("a", &errno.into()),
+            DiskError::SyncFailed { .. }
+        ));
     }
-    assert_eq!(translate("write", "a", &Errno::ROFS.into()), DiskError::ReadOnly);
+    assert_eq!(
+        translate("write", "a", &Errno::ROFS.into()),
+        DiskError::ReadOnly
+    );
     let broken = translate("write", "a", &Errno::IO.into());
-    assert!(broken.to_string().starts_with("write of \"a\" failed: "), "{broken}");
+    assert!(
+        broken.to_string().starts_with("write of \"a\" failed: "),
+        "{broken}"
+    );
 }
 
 #[test]
 fn a_removed_directory_keeps_no_registrations() {
     let scratch = Scratch::new();
     let mut disk = FileDisk::open(&scratch.0).unwrap();
-    Save::Replace(b"one\n".to_vec()).write_to(&mut disk).unwrap();
+    Save::Replace(b"one\n".to_vec())
+        .write_to(&mut disk)
+        .unwrap();
     let more = Save::Append(b"two\n".to_vec());
     more.write_to(&mut disk).unwrap();
     fs::remove_dir_all(&scratch.0).unwrap();
@@ -155,13 +191,29 @@ fn a_refused_prefill_leaves_no_file() {
 fn the_log_is_found_again_by_another_process_of_the_directory() {
     let scratch = Scratch::new();
     let disk = FileDisk::open(&scratch.0).unwrap();
-    let options = WalOptions { salt: 99, ..WalOptions::default() };
+    let options = WalOptions {
+        salt: 99,
+        ..WalOptions::default()
+    };
     let (mut wal, _) = Wal::open(disk, options.clone()).unwrap();
     let data = vec![7; 300_000].into();
-    let hard_state = HardState { term: 2, vote: 1, commit: 0 };
-    let entries = vec![LogEntry { index: 1, term: 2, kind: 0, data }];
-    wal.append(&Batch { entries: entries.clone(), hard_state: Some(hard_state), reset: None })
-        .unwrap();
+    let hard_state = HardState {
+        term: 2,
+        vote: 1,
+        commit: 0,
+    };
+    let entries = vec![LogEntry {
+        index: 1,
+        term: 2,
+        kind: 0,
+        data,
+    }];
+    wal.append(&Batch {
+        entries: entries.clone(),
+        hard_state: Some(hard_state),
+        reset: None,
+    })
+    .unwrap();
     wal.restore_ballast().unwrap();
     wal.close_frame().unwrap();
     drop(wal);
@@ -177,8 +229,14 @@ fn a_removed_log_file_is_no_full_disk_and_may_come_back() {
     let scratch = Scratch::new();
     let disk = FileDisk::open(&scratch.0).unwrap();
     let (mut wal, _) = Wal::open(disk, WalOptions::default()).unwrap();
-    let batch = Batch { hard_state: Some(HardState::default()), ..Batch::default() };
-    let (file, aside) = (scratch.0.join("wal-0000000000000001"), scratch.0.join("aside"));
+    let batch = Batch {
+        hard_state: Some(HardState::default()),
+        ..Batch::default()
+    };
+    let (file, aside) = (
+        scratch.0.join("wal-0000000000000001"),
+        scratch.0.join("aside"),
+    );
     fs::rename(&file, &aside).unwrap();
     assert_eq!(wal.append(&batch), Err(AppendError::Removed));
     fs::rename(&aside, &file).unwrap();
@@ -186,20 +244,35 @@ fn a_removed_log_file_is_no_full_disk_and_may_come_back() {
 
     let whole = fs::read(&file).unwrap();
     fs::write(&file, b"").unwrap();
-    assert_eq!(wal.append(&batch), Err(AppendError::Removed), "the file was emptied");
+    assert_eq!(
+        wal.append(&batch),
+        Err(AppendError::Removed),
+        "the file was emptied"
+    );
     fs::write(&file, whole).unwrap();
-    assert_eq!(wal.append(&batch), Err(AppendError::Removed), "a copy may be older");
+    assert_eq!(
+        wal.append(&batch),
+        Err(AppendError::Removed),
+        "a copy may be older"
+    );
 }
 
 #[test]
 fn a_file_that_somebody_else_has_truncated_is_named() {
     let scratch = Scratch::new();
-    FileDisk::open(&scratch.0).unwrap().create("old", 100).unwrap();
+    FileDisk::open(&scratch.0)
+        .unwrap()
+        .create("old", 100)
+        .unwrap();
     let mut disk = FileDisk::open(&scratch.0).unwrap();
     disk.truncate("old", 50).unwrap();
     disk.reserve(ballast::NAME, 100).unwrap();
     fs::write(disk.path(ballast::NAME), b"").unwrap();
-    assert_eq!(disk.removed(), None, "the handle may truncate, and the ballast has no data");
+    assert_eq!(
+        disk.removed(),
+        None,
+        "the handle may truncate, and the ballast has no data"
+    );
     disk.write("old", 50, &[1; 10]).unwrap();
     fs::write(disk.path("old"), [0; 59]).unwrap();
     assert_eq!(disk.removed(), Some(disk.path("old")));
@@ -239,14 +312,39 @@ fn write_golden(root: &Path) {
     let (mut wal, _) = Wal::open(disk.clone(), options).unwrap();
     let entries = |from: u64, to: u64, term: u64| -> Vec<LogEntry> {
         let data = |index: u64| vec![u8::try_from(index).unwrap(); 700].into();
-        (from..=to).map(|index| LogEntry { index, term, kind: 1, data: data(index) }).collect()
+        (from..=to)
+            .map(|index| LogEntry {
+                index,
+                term,
+                kind: 1,
+                data: data(index),
+            })
+            .collect()
     };
-    let hard_state = |term, commit| Some(HardState { term, vote: 1, commit });
-    wal.append(&Batch { entries: entries(1, 4, 1), hard_state: hard_state(1, 2), reset: None })
-        .unwrap();
-    wal.append(&Batch { entries: entries(3, 8, 2), hard_state: hard_state(2, 5), reset: None })
-        .unwrap();
-    let meta = SnapshotMeta { index: 4, term: 2, extra: b"extra".to_vec() };
+    let hard_state = |term, commit| {
+        Some(HardState {
+            term,
+            vote: 1,
+            commit,
+        })
+    };
+    wal.append(&Batch {
+        entries: entries(1, 4, 1),
+        hard_state: hard_state(1, 2),
+        reset: None,
+    })
+    .unwrap();
+    wal.append(&Batch {
+        entries: entries(3, 8, 2),
+        hard_state: hard_state(2, 5),
+        reset: None,
+    })
+    .unwrap();
+    let meta = SnapshotMeta {
+        index: 4,
+        term: 2,
+        extra: b"extra".to_vec(),
+    };
     snapshot_file::write(&mut disk, &meta, [b"first".to_vec(), vec![4; 100]]).unwrap();
     wal.close_frame().unwrap();
 }
@@ -258,7 +356,9 @@ fn golden() -> PathBuf {
 fn contents(root: &Path) -> BTreeMap<String, Vec<u8>> {
     let files = fs::read_dir(root).unwrap().map(|entry| entry.unwrap());
     let named = files.map(|file| (file.file_name().into_string().unwrap(), file.path()));
-    named.map(|(name, path)| (name, fs::read(path).unwrap())).collect()
+    named
+        .map(|(name, path)| (name, fs::read(path).unwrap()))
+        .collect()
 }
 
 #[test]
@@ -270,12 +370,26 @@ fn the_golden_directory_of_the_first_format_is_opened() {
         disk.write(&name, 0, &bytes).unwrap();
     }
     let (_, recovered) = Wal::open(disk.clone(), WalOptions::salted(1)).unwrap();
-    assert_eq!(recovered.hard_state, HardState { term: 2, vote: 1, commit: 5 });
+    assert_eq!(
+        recovered.hard_state,
+        HardState {
+            term: 2,
+            vote: 1,
+            commit: 5
+        }
+    );
     let (meta, mut reader) = recovered.snapshot.unwrap();
-    assert_eq!((meta.index, meta.term, meta.extra.as_slice()), (4, 2, b"extra".as_slice()));
+    assert_eq!(
+        (meta.index, meta.term, meta.extra.as_slice()),
+        (4, 2, b"extra".as_slice())
+    );
     let chunks: Vec<_> = std::iter::from_fn(|| reader.next_chunk(&disk).unwrap()).collect();
     assert_eq!(chunks, [b"first".to_vec(), vec![4; 100]]);
-    let found: Vec<_> = recovered.entries.iter().map(|e| (e.index, e.term, e.data[0])).collect();
+    let found: Vec<_> = recovered
+        .entries
+        .iter()
+        .map(|e| (e.index, e.term, e.data[0]))
+        .collect();
     assert_eq!(found, [(5, 2, 5), (6, 2, 6), (7, 2, 7), (8, 2, 8)]);
     assert_eq!(recovered.report.segments, 2);
 }
@@ -289,7 +403,10 @@ fn the_written_directory_equals_the_golden_one() {
     }
     let scratch = Scratch::new();
     write_golden(&scratch.0);
-    assert!(contents(&scratch.0) == contents(&golden()), "the format of the log has changed");
+    assert!(
+        contents(&scratch.0) == contents(&golden()),
+        "the format of the log has changed"
+    );
 }
 
 #[test]

@@ -104,7 +104,10 @@ impl Driver {
             joins: SortedMap::new(),
             leaving: Vec::new(),
             has_left: false,
-            keys: KeyQueries { sent: HashMap::new(), received: key_requests },
+            keys: KeyQueries {
+                sent: HashMap::new(),
+                received: key_requests,
+            },
             log: Log::default(),
         })
     }
@@ -172,10 +175,18 @@ impl Driver {
                 let id = u32::from_be_bytes(tribune_base::entropy::random_bytes()) >> 1;
                 self.keys.sent.retain(|_, answers| !answers.is_closed());
                 self.keys.sent.insert(id, answers);
-                self.step(Input::AskKeys { id, request, relay_factor });
+                self.step(Input::AskKeys {
+                    id,
+                    request,
+                    relay_factor,
+                });
             }
             Request::Coordinates(of_all, answer) => {
-                let others = self.pool.members().take_while(|_| of_all).map(|it| &it.name);
+                let others = self
+                    .pool
+                    .members()
+                    .take_while(|_| of_all)
+                    .map(|it| &it.name);
                 let known = |name: &NodeName| Some((name.clone(), self.pool.coordinate(name)?));
                 let names = others.chain([self.pool.name()]);
                 let _ = answer.send(names.filter_map(known).collect_map());
@@ -194,9 +205,16 @@ impl Driver {
     }
 
     fn answer(&mut self, request: StreamRequest) {
-        let StreamRequest { from, bytes, answer } = request;
+        let StreamRequest {
+            from,
+            bytes,
+            answer,
+        } = request;
         let mut answer = Some(answer);
-        for effect in self.pool.step(self.began.elapsed(), Input::Request { from, bytes }) {
+        for effect in self
+            .pool
+            .step(self.began.elapsed(), Input::Request { from, bytes })
+        {
             match effect {
                 Effect::Answer(reply) => {
                     if let Some(answer) = answer.take() {
@@ -226,7 +244,12 @@ impl Driver {
                     debug!(%to, %error, "cannot send a gossip packet");
                 }
             }
-            Effect::OpenStream { id, to, request, time_max } => {
+            Effect::OpenStream {
+                id,
+                to,
+                request,
+                time_max,
+            } => {
                 let from = self.own_ip;
                 self.exchanges.spawn(boxed(async move {
                     let reply = streams::exchange(from, to, &request, time_max).await;
@@ -251,7 +274,11 @@ impl Driver {
             // If too many wait, the operator learns that this agent did not answer.
             Effect::KeyRequest(asker, request) => _ = self.keys.received.try_send((asker, request)),
             Effect::KeyAnswer { id, from, answer } => {
-                _ = self.keys.sent.get(&id).map(|answers| answers.try_send((from, answer)));
+                _ = self
+                    .keys
+                    .sent
+                    .get(&id)
+                    .map(|answers| answers.try_send((from, answer)));
             }
             Effect::KnowsPool => drop(self.published.knows_pool.send_replace(true)),
             Effect::NameHolder(holder) => drop(self.published.name_holder.send_replace(holder)),

@@ -35,26 +35,41 @@ impl PoolHandle {
 
     /// The measured coordinate of this agent.
     pub async fn coordinate(&self) -> Option<Coordinate> {
-        let coordinates = self.send(|answer| Request::Coordinates(false, answer)).await?;
+        let coordinates = self
+            .send(|answer| Request::Coordinates(false, answer))
+            .await?;
         coordinates.get(&self.name).map(stored_coordinate)
     }
 
     /// For the pool of all servers: its datacenters, this agent's first and then the nearest.
     pub async fn datacenters(&self) -> Vec<Datacenter> {
         let coordinates = self.send(|answer| Request::Coordinates(true, answer)).await;
-        Datacenter::all(&self.members.borrow(), &coordinates.unwrap_or_default(), &self.name)
+        Datacenter::all(
+            &self.members.borrow(),
+            &coordinates.unwrap_or_default(),
+            &self.name,
+        )
     }
 
     /// For the same pool: the servers of one datacenter, also those that have left.
     pub fn members_in(&self, datacenter: &str) -> Vec<Member> {
         let is_in = |it: &&Member| it.tags.get("dc") == Some(datacenter);
-        self.members.borrow().values().filter(is_in).cloned().collect()
+        self.members
+            .borrow()
+            .values()
+            .filter(is_in)
+            .cloned()
+            .collect()
     }
 
     /// For the same pool: the names of its datacenters, also of those whose servers have all left.
     pub fn known_datacenters(&self) -> BTreeSet<String> {
         let members = self.members.borrow();
-        members.values().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect_set()
+        members
+            .values()
+            .filter_map(|member| member.tags.get("dc"))
+            .map(str::to_owned)
+            .collect_set()
     }
 
     /// For the same pool: the datacenter names that several clusters use.
@@ -73,7 +88,12 @@ impl PoolHandle {
             member.tags.get("dc").is_some_and(|name| name != datacenter)
                 && member.status != MemberStatus::Left
         };
-        self.members.borrow().values().filter(is_other).cloned().collect()
+        self.members
+            .borrow()
+            .values()
+            .filter(is_other)
+            .cloned()
+            .collect()
     }
 
     pub fn watch(&self) -> watch::Receiver<Members> {
@@ -90,30 +110,45 @@ impl PoolHandle {
 
     /// Takes a recalled server off this agent's list, unless it has answered since.
     pub async fn forget(&self, name: NodeName) {
-        self.send(|answer| Request::Step(Input::Forget(name), answer)).await;
+        self.send(|answer| Request::Step(Input::Forget(name), answer))
+            .await;
     }
 
     pub async fn force_leave(&self, name: &str, prune: bool) -> Option<()> {
-        let input = Input::ForceLeave { name: name.to_owned(), prune };
+        let input = Input::ForceLeave {
+            name: name.to_owned(),
+            prune,
+        };
         self.send(|answer| Request::Step(input, answer)).await
     }
 
     /// Tells every member at once that this one has stopped for good.
     pub async fn report_stopped(&self, name: &str) {
-        self.send(|answer| Request::Step(Input::Stopped(name.into()), answer)).await;
+        self.send(|answer| Request::Step(Input::Stopped(name.into()), answer))
+            .await;
     }
 
     /// Tells every member that this one, which may have left before, is here to stay.
     pub async fn report_returned(&self, name: &str) {
-        self.send(|answer| Request::Step(Input::Returned(name.into()), answer)).await;
+        self.send(|answer| Request::Step(Input::Returned(name.into()), answer))
+            .await;
     }
 
     /// Sends an event to all agents, this one too.
     pub async fn send_event(&self, name: String, payload: Vec<u8>) -> Option<()> {
-        let input = Input::SendEvent { name: name.clone(), payload: payload.clone() };
-        let time = self.send(|answer| Request::SendEvent(input, answer)).await?;
+        let input = Input::SendEvent {
+            name: name.clone(),
+            payload: payload.clone(),
+        };
+        let time = self
+            .send(|answer| Request::SendEvent(input, answer))
+            .await?;
         // Nobody may be interested.
-        let _ = self.events.send(UserEvent { time, name, payload });
+        let _ = self.events.send(UserEvent {
+            time,
+            name,
+            payload,
+        });
         Some(())
     }
 
@@ -136,7 +171,8 @@ impl PoolHandle {
             is_copy: true,
         };
         let (name, payload) = copy.encode();
-        self.send(|answer| Request::SendEvent(Input::SendEvent { name, payload }, answer)).await;
+        self.send(|answer| Request::SendEvent(Input::SendEvent { name, payload }, answer))
+            .await;
     }
 
     pub(super) async fn send<T>(

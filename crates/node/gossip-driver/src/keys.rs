@@ -42,15 +42,22 @@ impl PoolKeys {
     async fn ask(&self, request: KeyRequest, relay_factor: u8) -> Answers {
         let living = || -> HashSet<NodeName> {
             let members = self.members.borrow();
-            let living = members.values().filter(|member| member.status == MemberStatus::Alive);
+            let living = members
+                .values()
+                .filter(|member| member.status == MemberStatus::Alive);
             living.map(|member| member.name.clone()).collect()
         };
         let (mut missing, mut answers) = (living(), Answers::new());
         let (sender, mut received) = mpsc::channel(missing.len() + 1);
         // If this agent has left the pool, nobody answers.
-        let _ = self.requests.send(Request::AskKeys(request, relay_factor, sender)).await;
-        let (deadline, is_alone) =
-            (Instant::now() + KEY_QUERY_TIME_MAX, !self.keyring.borrow().is_strict());
+        let _ = self
+            .requests
+            .send(Request::AskKeys(request, relay_factor, sender))
+            .await;
+        let (deadline, is_alone) = (
+            Instant::now() + KEY_QUERY_TIME_MAX,
+            !self.keyring.borrow().is_strict(),
+        );
         while !missing.is_empty()
             && let Ok(Some((node, answer))) = timeout_at(deadline, received.recv()).await
         {
@@ -61,7 +68,11 @@ impl PoolKeys {
                 return answers;
             }
         }
-        answers.extend(missing.intersection(&living()).map(|node| (node.clone(), None)));
+        answers.extend(
+            missing
+                .intersection(&living())
+                .map(|node| (node.clone(), None)),
+        );
         answers
     }
 }
@@ -69,14 +80,30 @@ impl PoolKeys {
 /// Carries out a request in these pools. Each comes with the value of [`PoolReport::is_wan`].
 pub async fn carry_out(
     pools: &[(bool, &PoolKeys)],
-    KeyringRequest { action, key, relay_factor, .. }: &KeyringRequest,
+    KeyringRequest {
+        action,
+        key,
+        relay_factor,
+        ..
+    }: &KeyringRequest,
 ) -> Vec<PoolReport> {
     let ask = |action, key: &[u8]| {
-        let request = KeyRequest { action, key: key.to_vec() };
-        join_all(pools.iter().map(|(_, pool)| pool.ask(request.clone(), *relay_factor)))
+        let request = KeyRequest {
+            action,
+            key: key.to_vec(),
+        };
+        join_all(
+            pools
+                .iter()
+                .map(|(_, pool)| pool.ask(request.clone(), *relay_factor)),
+        )
     };
     let reports = |answers: Vec<Answers>| -> Vec<PoolReport> {
-        pools.iter().zip(answers).map(|((is_wan, _), answers)| report(*is_wan, answers)).collect()
+        pools
+            .iter()
+            .zip(answers)
+            .map(|((is_wan, _), answers)| report(*is_wan, answers))
+            .collect()
     };
     // A long key would not fit into a packet. No key has this length.
     let key = key.expose().get(..33).unwrap_or(key.expose());
@@ -86,7 +113,10 @@ pub async fn carry_out(
             list.failure = foreseen(*action, &text, list);
         }
         let foreseen = reports(lists);
-        if foreseen.iter().any(|report| report.failed + report.silent > 0) {
+        if foreseen
+            .iter()
+            .any(|report| report.failed + report.silent > 0)
+        {
             return foreseen;
         }
     }
@@ -112,9 +142,18 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
     let (mut messages, mut keys) = (BTreeMap::new(), BTreeMap::<_, (usize, usize)>::new());
     for (node, answer) in answers {
         let (count, why) = match answer {
-            None => (&mut silent, "no answer; it is down, or has an earlier version".to_owned()),
-            Some(KeyAnswer { failure: Some(why), .. }) => (&mut failed, why),
-            Some(KeyAnswer { keys: own_keys, primary_key, .. }) => {
+            None => (
+                &mut silent,
+                "no answer; it is down, or has an earlier version".to_owned(),
+            ),
+            Some(KeyAnswer {
+                failure: Some(why), ..
+            }) => (&mut failed, why),
+            Some(KeyAnswer {
+                keys: own_keys,
+                primary_key,
+                ..
+            }) => {
                 for key in own_keys.into_iter().take(2 * KEYS_MAX) {
                     let is_primary = key == primary_key;
                     let (installed, used) = keys.entry(key).or_default();
@@ -128,7 +167,14 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
             messages.insert(node.to_string(), why);
         }
     }
-    PoolReport { is_wan, nodes, failed, silent, messages, keys: Secret::new(keys) }
+    PoolReport {
+        is_wan,
+        nodes,
+        failed,
+        silent,
+        messages,
+        keys: Secret::new(keys),
+    }
 }
 
 /// Carries out the requests of members for this agent, one after the other.
@@ -165,10 +211,17 @@ async fn answer(
 ) -> Result<KeyAnswer, KeyChangeError> {
     let before = keyring.borrow().clone();
     let keys = before.keys_after(action, &key)?;
-    let texts: Vec<String> = keys.iter().map(|key| STANDARD.encode(key.bytes())).collect();
+    let texts: Vec<String> = keys
+        .iter()
+        .map(|key| STANDARD.encode(key.bytes()))
+        .collect();
     if action == KeyAction::List {
         let primary_key = texts.first().cloned().unwrap_or_default();
-        return Ok(KeyAnswer { failure: None, keys: texts, primary_key });
+        return Ok(KeyAnswer {
+            failure: None,
+            keys: texts,
+            primary_key,
+        });
     }
     if keys != before.keys {
         if let Some(file) = file {
@@ -189,8 +242,11 @@ pub fn read(file: &Path) -> io::Result<Option<Vec<GossipKey>>> {
     let parse = |bytes: Vec<u8>| {
         let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
         let texts: Vec<String> = serde_json::from_slice(json).ok()?;
-        let keys = texts.iter().map(|text| GossipKey::new(&STANDARD.decode(text).ok()?));
-        keys.collect::<Option<Vec<_>>>().filter(|keys| (1..=KEYS_MAX).contains(&keys.len()))
+        let keys = texts
+            .iter()
+            .map(|text| GossipKey::new(&STANDARD.decode(text).ok()?));
+        keys.collect::<Option<Vec<_>>>()
+            .filter(|keys| (1..=KEYS_MAX).contains(&keys.len()))
     };
     let parsed = |bytes| parse(bytes).ok_or_else(|| io::Error::other("it is damaged"));
     private_file::read(file).and_then(|bytes| bytes.map(parsed).transpose()).map_err(|why| {

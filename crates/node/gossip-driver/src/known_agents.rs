@@ -38,7 +38,11 @@ impl KnownServer {
         let known = |member: &Member| KnownServer {
             name: member.name.to_string(),
             address: member.address,
-            tags: member.tags.iter().map(|(name, value)| (name.into(), value.into())).collect_map(),
+            tags: member
+                .tags
+                .iter()
+                .map(|(name, value)| (name.into(), value.into()))
+                .collect_map(),
         };
         members.values().filter(is_kept).map(known).collect()
     }
@@ -49,8 +53,9 @@ pub fn others(members: &Members, own_name: &str) -> Vec<SocketAddr> {
     let others = members.values().filter(|member| {
         member.status == MemberStatus::Alive && !member.name.eq_ignore_ascii_case(own_name)
     });
-    let mut others: Vec<_> =
-        others.map(|member| (!agents::is_server(member), member.address)).collect();
+    let mut others: Vec<_> = others
+        .map(|member| (!agents::is_server(member), member.address))
+        .collect();
     others.order();
     others.truncate(AGENTS_MAX);
     others.into_iter().map(|(_, address)| address).collect()
@@ -77,7 +82,9 @@ pub fn read_removed(data_dir: &Path) -> Result<Vec<String>, DiskError> {
 /// The same for any list that [`write`] has stored.
 pub fn read_list<T: DeserializeOwned>(data_dir: &Path, file: &str) -> Result<Vec<T>, DiskError> {
     let bytes = read_file(&FileDisk::open_existing(data_dir)?, file)?;
-    Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
+    Ok(bytes
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+        .unwrap_or_default())
 }
 
 /// Replaces a list in a data directory.

@@ -103,16 +103,27 @@ impl Gossip {
         config: PoolConfig,
         key_file: Option<PathBuf>,
     ) -> Result<Gossip, StartError> {
-        let (port, keyring) = (config.address.port(), watch::Sender::new(config.keyring.clone()));
+        let (port, keyring) = (
+            config.address.port(),
+            watch::Sender::new(config.keyring.clone()),
+        );
         let pool = Pool::new(config, std::time::Duration::ZERO, random_bytes())?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
-        let members = pool.members().map(|member| (member.name.clone(), member.clone()));
+        let members = pool
+            .members()
+            .map(|member| (member.name.clone(), member.clone()));
         let (publisher, members) = watch::channel(members.collect_map());
         let events = broadcast::Sender::new(EVENTS_WAITING_MAX);
         let (holder, name_holder) = watch::channel(None);
         let knows_pool = watch::Sender::new(false);
-        let keys = PoolKeys { requests: requests.clone(), members: members.clone(), keyring };
+        let keys = PoolKeys {
+            requests: requests.clone(),
+            members: members.clone(),
+            keyring,
+        };
         let (key_requests, own_key_requests) = mpsc::channel(REQUESTS_MAX);
         runtime.spawn(boxed(keys::serve(keys.clone(), key_file, own_key_requests)));
         let keyring = keys.keyring.subscribe();
@@ -120,8 +131,12 @@ impl Gossip {
         let driver = {
             let _context = runtime.enter();
             let (events, knows_pool) = (events.clone(), knows_pool.clone());
-            let published =
-                Published { members: publisher, events, name_holder: holder, knows_pool };
+            let published = Published {
+                members: publisher,
+                events,
+                name_holder: holder,
+                knows_pool,
+            };
             Driver::new(pool, sockets.udp, published, key_requests)?
         };
         let stop = CancellationToken::new();
@@ -136,7 +151,13 @@ impl Gossip {
         let join_failure = watch::Sender::default();
         Ok(Gossip {
             keys,
-            handle: PoolHandle { name, requests, members, events, join_failure },
+            handle: PoolHandle {
+                name,
+                requests,
+                members,
+                events,
+                join_failure,
+            },
             port,
             name_holder,
             knows_pool,
@@ -218,7 +239,11 @@ impl Gossip {
         if !self.handle.members.borrow().contains_key(name) {
             return Ok(false);
         }
-        self.handle.force_leave(name, prune).await.map(|()| true).ok_or(Stopped)
+        self.handle
+            .force_leave(name, prune)
+            .await
+            .map(|()| true)
+            .ok_or(Stopped)
     }
 
     /// Sends an event to all other agents, of at most [`EVENT_BYTES_MAX`], and returns its time.
@@ -240,7 +265,8 @@ impl Gossip {
     /// # Errors
     /// If this agent has left the pool.
     pub async fn set_tags(&self, tags: Tags) -> Result<(), Stopped> {
-        self.send(|answer| Request::Step(Input::SetTags(tags), answer)).await
+        self.send(|answer| Request::Step(Input::SetTags(tags), answer))
+            .await
     }
 
     /// The same, and tells every member at once.
@@ -248,7 +274,8 @@ impl Gossip {
     /// # Errors
     /// If this agent has left the pool.
     pub async fn announce_tags(&self, tags: Tags) -> Result<(), Stopped> {
-        self.send(|answer| Request::Step(Input::AnnounceTags(tags), answer)).await
+        self.send(|answer| Request::Step(Input::AnnounceTags(tags), answer))
+            .await
     }
 
     /// The same, after Consul's agents have seen this agent fail. The tags change a moment later.
@@ -256,7 +283,8 @@ impl Gossip {
     /// # Errors
     /// If this agent has left the pool.
     pub async fn reappear(&self, tags: Tags) -> Result<(), Stopped> {
-        self.send(|answer| Request::Step(Input::Reappear(tags), answer)).await
+        self.send(|answer| Request::Step(Input::Reappear(tags), answer))
+            .await
     }
 
     async fn send<T>(
@@ -282,7 +310,9 @@ async fn resolve(agent: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = agent.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
-    let has_port = agent.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let has_port = agent
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let found = if has_port {
         lookup_host(agent).await?.collect()
     } else {

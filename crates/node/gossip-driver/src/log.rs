@@ -59,7 +59,11 @@ impl Log {
         }
         *last = Some(Instant::now());
         match notice {
-            Notice::NameConflict { name, address, other } => warn!(
+            Notice::NameConflict {
+                name,
+                address,
+                other,
+            } => warn!(
                 node = &**name, %address, %other,
                 "two agents have the same node name: the other one is ignored until the first one \
                  fails or leaves. If both are meant to run, rename one"

@@ -34,10 +34,19 @@ pub fn read(data_dir: &Path) -> Result<Option<RememberedCluster>, DiskError> {
 }
 
 fn parse(text: &str) -> Option<RememberedCluster> {
-    let value = |name| text.split_whitespace().find_map(|word| word.strip_prefix(name));
+    let value = |name| {
+        text.split_whitespace()
+            .find_map(|word| word.strip_prefix(name))
+    };
     let earlier = value(EARLIER).and_then(|id| id.parse().ok());
-    let size = value(SIZE).and_then(|size| size.parse().ok()).unwrap_or_default();
-    Some(RememberedCluster { id: text.parse().ok()?, earlier, size })
+    let size = value(SIZE)
+        .and_then(|size| size.parse().ok())
+        .unwrap_or_default();
+    Some(RememberedCluster {
+        id: text.parse().ok()?,
+        earlier,
+        size,
+    })
 }
 
 /// Replaces the cluster in a data directory.
@@ -45,11 +54,19 @@ fn parse(text: &str) -> Option<RememberedCluster> {
 /// # Errors
 /// If it cannot be written. The earlier one then remains.
 pub fn write(data_dir: &Path, cluster: &RememberedCluster) -> Result<(), DiskError> {
-    replace_file(&mut FileDisk::open_existing(data_dir)?, FILE, text(cluster).as_bytes())
+    replace_file(
+        &mut FileDisk::open_existing(data_dir)?,
+        FILE,
+        text(cluster).as_bytes(),
+    )
 }
 
 fn text(RememberedCluster { id, earlier, size }: &RememberedCluster) -> String {
     let earlier = earlier.map(|earlier| format!(" {EARLIER}{}", earlier.id));
     let size = (*size > 0).then(|| format!(" {SIZE}{size}"));
-    format!("{id}{}{}\n", earlier.unwrap_or_default(), size.unwrap_or_default())
+    format!(
+        "{id}{}{}\n",
+        earlier.unwrap_or_default(),
+        size.unwrap_or_default()
+    )
 }

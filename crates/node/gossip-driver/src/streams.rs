@@ -48,7 +48,10 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
     let mut connections = TaskSet::<IpAddr>::default();
     let mut open: HashMap<IpAddr, usize> = HashMap::new();
     while let Ok(slot) = slots.clone().acquire_owned().await {
-        let accepted = listener.accept().await.map(|(stream, from)| (stream, canonical(from)));
+        let accepted = listener
+            .accept()
+            .await
+            .map(|(stream, from)| (stream, canonical(from)));
         while let Some(ended) = connections.try_join_next() {
             let count = ended.ok().and_then(|ended| open.get_mut(&ended));
             count.into_iter().for_each(|count| *count -= 1);
@@ -89,7 +92,11 @@ async fn receive(
 ) -> io::Result<()> {
     let (bytes, _permit) = read_message(&mut stream, inbox).await?;
     let (answer, answered) = oneshot::channel();
-    let request = StreamRequest { from, bytes, answer };
+    let request = StreamRequest {
+        from,
+        bytes,
+        answer,
+    };
     requests.send(request).await.map_err(io::Error::other)?;
     if let Some(answer) = answered.await.map_err(io::Error::other)? {
         stream.write_all(&answer).await?;
@@ -134,8 +141,9 @@ pub(super) async fn exchange(
         stream.write_all(request).await?;
         Ok(read_message(&mut stream, &inbox).await?.0)
     };
-    let result: io::Result<Vec<u8>> =
-        timeout(time_max, work).await.map_err(|_| ExchangeError::Timeout(time_max))?;
+    let result: io::Result<Vec<u8>> = timeout(time_max, work)
+        .await
+        .map_err(|_| ExchangeError::Timeout(time_max))?;
     result.map_err(|error| match error.kind() {
         ErrorKind::UnexpectedEof => ExchangeError::Closed,
         _ => ExchangeError::Io(error),
@@ -154,7 +162,12 @@ async fn read_message(
             permit.merge(reserve(&mut bytes, inbox).await?);
         }
         let free = u64::try_from(bytes.capacity() - bytes.len()).unwrap_or(u64::MAX);
-        if (&mut *stream).take(free.min(READ_BYTES_MAX)).read_buf(&mut bytes).await? == 0 {
+        if (&mut *stream)
+            .take(free.min(READ_BYTES_MAX))
+            .read_buf(&mut bytes)
+            .await?
+            == 0
+        {
             return Err(ErrorKind::UnexpectedEof.into());
         }
         let found = end.find(&bytes);
@@ -163,7 +176,10 @@ async fn read_message(
             return Ok((bytes, permit));
         }
         if bytes.len() > STREAM_BYTES_MAX {
-            return Err(io::Error::new(ErrorKind::InvalidData, "the message is too large"));
+            return Err(io::Error::new(
+                ErrorKind::InvalidData,
+                "the message is too large",
+            ));
         }
         // The same thread answers probes, and more bytes may wait already.
         yield_now().await;
@@ -174,7 +190,11 @@ async fn read_message(
 async fn reserve(bytes: &mut Vec<u8>, inbox: &Arc<Semaphore>) -> io::Result<OwnedSemaphorePermit> {
     let more = bytes.len().max(FIRST_BYTES);
     let permits = u32::try_from(more).unwrap_or(u32::MAX);
-    let permit = inbox.clone().acquire_many_owned(permits).await.map_err(io::Error::other)?;
+    let permit = inbox
+        .clone()
+        .acquire_many_owned(permits)
+        .await
+        .map_err(io::Error::other)?;
     bytes.reserve_exact(more);
     Ok(permit)
 }

@@ -35,7 +35,11 @@ pub struct NodeWatches {
 impl NodeWatches {
     /// Reads the node, or waits for the same read that is under way.
     pub fn begin(&mut self, cluster: &Arc<dyn Cluster>, follow: Follow, caller: Caller) {
-        let target = NodeRead { name: follow.node, after: follow.after, caller };
+        let target = NodeRead {
+            name: follow.node,
+            after: follow.after,
+            caller,
+        };
         let waiting = self.waiting.entry(target.clone()).or_default();
         waiting.push((follow.check, follow.generation));
         if waiting.len() == 1 {
@@ -68,15 +72,26 @@ impl NodeWatches {
         let waiting = self.waiting.remove(&target).unwrap_or_default();
         let followed = |(check, generation)| {
             let found = found.clone();
-            Input::Followed(Box::new(FollowResult { check, generation, found }))
+            Input::Followed(Box::new(FollowResult {
+                check,
+                generation,
+                found,
+            }))
         };
         waiting.into_iter().map(followed).collect()
     }
 }
 
 async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedNode, ClusterError> {
-    let NodeRead { name, after, caller } = target;
-    let read = |after| Read { caller: caller.clone(), ..read(after) };
+    let NodeRead {
+        name,
+        after,
+        caller,
+    } = target;
+    let read = |after| Read {
+        caller: caller.clone(),
+        ..read(after)
+    };
     let node = query::node(name.clone());
     let checks = query::node_checks(name.clone());
     if *after != SeenIndexes::default() {
@@ -94,13 +109,25 @@ async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedN
             node: node.shared().answer().index,
             checks: checks.shared().answer().index,
         },
-        services: node.iter().flat_map(|(_, rows)| rows).map(|row| row.id.clone()).collect_set(),
+        services: node
+            .iter()
+            .flat_map(|(_, rows)| rows)
+            .map(|row| row.id.clone())
+            .collect_set(),
         checks: checks.to_vec(),
     })
 }
 
 /// A read of this server's own state, past `after` unless that is zero.
 fn read(after: Index) -> Read {
-    let wait = (after != Index::default()).then_some(Wait { index: after, max: WAIT_MAX });
-    Read { consistency: Consistency::Stale, wait, source: Source::Agent, ..Read::default() }
+    let wait = (after != Index::default()).then_some(Wait {
+        index: after,
+        max: WAIT_MAX,
+    });
+    Read {
+        consistency: Consistency::Stale,
+        wait,
+        source: Source::Agent,
+        ..Read::default()
+    }
 }

@@ -15,7 +15,10 @@ impl ChecksByService {
     pub fn new<'a>(checks: impl Iterator<Item = &'a Arc<CheckRow>>) -> ChecksByService {
         let mut groups = HashMap::<_, Vec<_>>::new();
         for check in checks {
-            groups.entry(check.service_id.clone()).or_default().push(check.clone());
+            groups
+                .entry(check.service_id.clone())
+                .or_default()
+                .push(check.clone());
         }
         ChecksByService(groups)
     }

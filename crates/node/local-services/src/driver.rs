@@ -59,7 +59,10 @@ impl Driver {
     pub async fn run(
         mut self,
         mut inbox: mpsc::Receiver<Message>,
-        CatalogAccess { mut tokens, mut name_holder }: CatalogAccess,
+        CatalogAccess {
+            mut tokens,
+            mut name_holder,
+        }: CatalogAccess,
         shutdown: CancellationToken,
     ) {
         self.core.set_tokens(tokens.borrow_and_update().clone());
@@ -123,7 +126,9 @@ impl Driver {
     }
 
     fn follow_name(&mut self, holder: &mut watch::Receiver<Option<SocketAddr>>) {
-        let address = holder.borrow_and_update().map(|address| address.ip().to_string());
+        let address = holder
+            .borrow_and_update()
+            .map(|address| address.ip().to_string());
         self.step(Input::NameHolder(address));
     }
 
@@ -161,7 +166,8 @@ impl Driver {
         match effect {
             Effect::Publish(changes) => {
                 log::changes(&self.published.borrow(), &changes);
-                self.published.send_modify(|published| published.apply(changes));
+                self.published
+                    .send_modify(|published| published.apply(changes));
             }
             Effect::Probe(request) => self.probe(*request),
             Effect::Follow(follow) => {
@@ -182,10 +188,21 @@ impl Driver {
                 if matches!(note, Note::Denied(_)) {
                     self.denied.send_replace(self.core.has_denied_items());
                 }
-                if let Note::ServiceRemoved { service, name, check } = &note {
+                if let Note::ServiceRemoved {
+                    service,
+                    name,
+                    check,
+                } = &note
+                {
                     let (id, name, check) = (service.clone(), name.clone(), check.clone());
-                    let removed = RemovedService { id, name, check, at: Instant::now() };
-                    self.published.send_modify(|published| published.remember(removed));
+                    let removed = RemovedService {
+                        id,
+                        name,
+                        check,
+                        at: Instant::now(),
+                    };
+                    self.published
+                        .send_modify(|published| published.remember(removed));
                 }
                 log::note(note);
             }
@@ -199,10 +216,12 @@ impl Driver {
         let work = self.prober.probe(request);
         self.running.spawn(boxed(async move {
             let began = Instant::now();
-            let found = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| ProbeOutcome {
-                status: CheckStatus::Critical,
-                output: "probe did not finish in time".to_owned(),
-            });
+            let found = tokio::time::timeout(limit, work)
+                .await
+                .unwrap_or_else(|_| ProbeOutcome {
+                    status: CheckStatus::Critical,
+                    output: "probe did not finish in time".to_owned(),
+                });
             Input::Probed(Box::new(ProbeResult {
                 check,
                 generation,
@@ -220,7 +239,10 @@ impl Driver {
         let is_repeat = self.core.is_repeating_denied();
         self.running.spawn(boxed(async move {
             let may_lack_token = is_starting && caller.is_anonymous();
-            let write = Write { caller, ..Source::Agent.into() };
+            let write = Write {
+                caller,
+                ..Source::Agent.into()
+            };
             let outcome = cluster.propose(command, write).await;
             let is_early = matches!(&outcome, Err(ClusterError::Denied(why))
                 if may_lack_token || *why == Denial::NotBootstrapped);
@@ -262,7 +284,9 @@ impl Driver {
     }
 
     fn persist(&mut self, save: Save) {
-        let Some(mut disk) = self.disk.clone() else { return };
+        let Some(mut disk) = self.disk.clone() else {
+            return;
+        };
         self.running.spawn_blocking(move || {
             let saved = save.write_to(&mut disk);
             if let Err(error) = &saved
@@ -286,7 +310,10 @@ impl Driver {
     /// Reads this node's rows. A stale read has the writes of this agent, which is sufficient.
     fn read_catalog(&mut self) {
         let cluster = self.cluster.clone();
-        let read = Read { source: Source::Agent, ..Read::stale(&self.core.caller_of_node()) };
+        let read = Read {
+            source: Source::Agent,
+            ..Read::stale(&self.core.caller_of_node())
+        };
         let query = query::node_info(self.core.node_name().clone());
         let is_starting = self.is_starting();
         self.running.spawn(boxed(async move {
@@ -318,7 +345,9 @@ impl Driver {
                 saved = Some(result);
             }
         }
-        let (Some(mut disk), Some(save)) = (self.disk, self.core.stop(saved)) else { return };
+        let (Some(mut disk), Some(save)) = (self.disk, self.core.stop(saved)) else {
+            return;
+        };
         if let Err(error) = save.write_to(&mut disk)
             && error != DiskError::Removed
         {
@@ -331,9 +360,12 @@ impl Driver {
 }
 
 fn snapshot(found: &[NodeInfo]) -> CatalogSnapshot {
-    found.first().cloned().map_or_else(CatalogSnapshot::default, |info| CatalogSnapshot {
-        node: Some(info.node),
-        services: info.services,
-        checks: info.checks,
-    })
+    found
+        .first()
+        .cloned()
+        .map_or_else(CatalogSnapshot::default, |info| CatalogSnapshot {
+            node: Some(info.node),
+            services: info.services,
+            checks: info.checks,
+        })
 }

@@ -52,12 +52,18 @@ fn record(data_dir: &Path, heartbeat: Heartbeat) {
 /// The last heartbeat for a directory that is new, or that an earlier version has used.
 fn assumed(data_dir: &Path, now: Heartbeat) -> Heartbeat {
     let modified = fs::metadata(data_dir.join(REGISTRATIONS_FILE)).and_then(|file| file.modified());
-    match modified.ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()) {
+    match modified
+        .ok()
+        .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
+    {
         Some(last_write) => Heartbeat::assumed(last_write, now),
         None => now,
     }
 }
 
 fn now() -> Heartbeat {
-    Heartbeat { unix_time: unix_time(), uptime: since_boot() }
+    Heartbeat {
+        unix_time: unix_time(),
+        uptime: since_boot(),
+    }
 }

@@ -77,7 +77,10 @@ pub struct CatalogAccess {
 impl Default for CatalogAccess {
     fn default() -> CatalogAccess {
         let tokens = watch::Sender::default().subscribe();
-        CatalogAccess { tokens, name_holder: watch::Sender::default().subscribe() }
+        CatalogAccess {
+            tokens,
+            name_holder: watch::Sender::default().subscribe(),
+        }
     }
 }
 
@@ -122,7 +125,9 @@ impl Local {
         settings.persist = disk.is_some();
         settings.wall_ms_at_zero = wall_ms();
         let downtime = data_dir.map_or(Downtime::Brief, heartbeat::establish_downtime);
-        let file = disk.as_mut().map_or(Ok(Vec::new()), |disk| read_registrations(disk))?;
+        let file = disk
+            .as_mut()
+            .map_or(Ok(Vec::new()), |disk| read_registrations(disk))?;
         let core = AgentCore::after_downtime(settings, &file, downtime)?;
         log::downtime(downtime);
         let (messages, inbox) = mpsc::channel(MESSAGES_MAX);
@@ -143,7 +148,11 @@ impl Local {
             denied,
         };
         tasks.spawn(boxed(driver.run(inbox, access, shutdown)));
-        Ok(Local { messages, published, is_denied })
+        Ok(Local {
+            messages,
+            published,
+            is_denied,
+        })
     }
 
     /// True while the servers deny the writes of the node, a service or a check.
@@ -165,7 +174,8 @@ impl Local {
     /// # Errors
     /// Also if a permission is missing.
     pub async fn request_with(&self, request: Request, rights: Rights) -> Result<(), RequestError> {
-        self.send(|answer| Message::Request(request, rights, answer)).await?
+        self.send(|answer| Message::Request(request, rights, answer))
+            .await?
     }
 
     /// The runs of a service's checks and of the node's, for diagnostics.
@@ -173,7 +183,8 @@ impl Local {
     /// # Errors
     /// If the agent is stopping.
     pub async fn runs(&self, service: &str) -> Result<BTreeMap<CheckId, WhyRuns>, RequestError> {
-        self.send(|answer| Message::Runs(service.into(), answer)).await
+        self.send(|answer| Message::Runs(service.into(), answer))
+            .await
     }
 
     /// The tokens of services and checks; none while the agent stops.
@@ -183,14 +194,18 @@ impl Local {
 
     /// The listeners that the proxy of a service opens for its checks; none while the agent stops.
     pub async fn exposed_paths(&self, service: &str) -> Option<Vec<ExposePath>> {
-        self.send(|answer| Message::ExposedPaths(service.into(), answer)).await.ok()
+        self.send(|answer| Message::ExposedPaths(service.into(), answer))
+            .await
+            .ok()
     }
 
     async fn send<T>(
         &self,
         message: impl FnOnce(oneshot::Sender<T>) -> Message,
     ) -> Result<T, RequestError> {
-        ask(&self.messages, message).await.ok_or(RequestError::Stopping)
+        ask(&self.messages, message)
+            .await
+            .ok_or(RequestError::Stopping)
     }
 
     /// The services by id.
@@ -200,7 +215,13 @@ impl Local {
 
     /// The services that meet a condition, by id.
     pub fn services_where(&self, is_wanted: impl Fn(&ServiceRow) -> bool) -> Vec<Arc<ServiceRow>> {
-        self.published.borrow().services.values().filter(|row| is_wanted(row)).cloned().collect()
+        self.published
+            .borrow()
+            .services
+            .values()
+            .filter(|row| is_wanted(row))
+            .cloned()
+            .collect()
     }
 
     /// The checks by id.
@@ -217,7 +238,9 @@ impl Local {
     pub fn removed(&self, name: &str) -> Option<RemovedService> {
         let published = self.published.borrow();
         let mut latest = published.removals().iter().rev();
-        latest.find(|service| service.name.as_str().eq_ignore_ascii_case(name)).cloned()
+        latest
+            .find(|service| service.name.as_str().eq_ignore_ascii_case(name))
+            .cloned()
     }
 
     /// All checks, grouped by their service.
@@ -243,7 +266,9 @@ impl Local {
 impl LocalRows {
     /// None if the row is outdated already.
     fn signal_of(&self, row: &Arc<ServiceRow>) -> Option<CancellationToken> {
-        self.services.get(row.id.as_str()).filter(|current| Arc::ptr_eq(current, row))?;
+        self.services
+            .get(row.id.as_str())
+            .filter(|current| Arc::ptr_eq(current, row))?;
         let mut signals = self.signals.lock().unwrap_or_else(PoisonError::into_inner);
         Some(signals.entry(row.id.clone()).or_default().clone())
     }
@@ -257,7 +282,11 @@ impl LocalRows {
     pub fn remember(&mut self, removed: RemovedService) {
         self.removed.push_back(removed);
         let bytes = |service: &RemovedService| {
-            let texts = [service.id.as_str(), service.name.as_str(), service.check.as_str()];
+            let texts = [
+                service.id.as_str(),
+                service.name.as_str(),
+                service.check.as_str(),
+            ];
             size_of::<RemovedService>() + texts.map(str::len).iter().sum::<usize>()
         };
         while self.removed.iter().map(bytes).sum::<usize>() > REMOVED_BYTES_MAX {
@@ -266,7 +295,10 @@ impl LocalRows {
     }
 
     fn apply(&mut self, changes: Vec<Change>) {
-        let signals = self.signals.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let signals = self
+            .signals
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner);
         for change in changes {
             if let Change::Service(id, _) = &change
                 && let Some(signal) = signals.remove(id)

@@ -23,7 +23,10 @@ pub(super) fn downtime(downtime: Downtime) {
         Downtime::Long => "the agent was stopped for more than a minute",
         Downtime::Reboot => "the machine has rebooted",
     };
-    info!(reason, "saved check results are too old to use: the checks start again");
+    info!(
+        reason,
+        "saved check results are too old to use: the checks start again"
+    );
 }
 
 /// Logs the changes of a step. `published` is the state before it.
@@ -32,11 +35,27 @@ pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
         return;
     }
     // A step may change a service or check more than once: the log has the result, services first.
-    let last: SortedMap<_, _> = changes.iter().map(|change| (subject(change), change)).collect();
-    let lines: Vec<_> = last.into_values().filter_map(|change| line(published, change)).collect();
+    let last: SortedMap<_, _> = changes
+        .iter()
+        .map(|change| (subject(change), change))
+        .collect();
+    let lines: Vec<_> = last
+        .into_values()
+        .filter_map(|change| line(published, change))
+        .collect();
     let mut counts = SortedMap::new();
-    lines.iter().for_each(|line| *counts.entry(line.text).or_insert(0) += 1);
-    for Line { text, service, check, name, reason, changed } in lines {
+    lines
+        .iter()
+        .for_each(|line| *counts.entry(line.text).or_insert(0) += 1);
+    for Line {
+        text,
+        service,
+        check,
+        name,
+        reason,
+        changed,
+    } in lines
+    {
         if counts.get(text).is_some_and(|count| *count <= LINES_MAX) {
             info!(service, check, name, reason, changed, "{text}");
         }
@@ -108,8 +127,15 @@ fn line<'a>(published: &'a LocalRows, change: &'a Change) -> Option<Line<'a>> {
 
 pub(super) fn note(note: Note) {
     match note {
-        Note::CheckChanged { check, service, status, reason } => {
-            let service = Some(&service).filter(|id| !id.is_empty()).map(field::display);
+        Note::CheckChanged {
+            check,
+            service,
+            status,
+            reason,
+        } => {
+            let service = Some(&service)
+                .filter(|id| !id.is_empty())
+                .map(field::display);
             let status_text = status.as_str();
             match status {
                 CheckStatus::Passing => info!(service, %check, "check is now passing"),
@@ -125,13 +151,25 @@ pub(super) fn note(note: Note) {
         Note::CheckRedefined { check, changed } => {
             info!(%check, changed = changed.join(", "), "check registration changed");
         }
-        Note::IntervalRaised { check, configured, every } => {
+        Note::IntervalRaised {
+            check,
+            configured,
+            every,
+        } => {
             warn!(%check, ?configured, used = ?every, "the interval of a check is too short");
         }
-        Note::OutputLimitLowered { check, configured_bytes, used_bytes } => {
+        Note::OutputLimitLowered {
+            check,
+            configured_bytes,
+            used_bytes,
+        } => {
             warn!(%check, configured_bytes, used_bytes, "OutputMaxSize is above the agent's");
         }
-        Note::RemovalDelayed { check, configured, used } => {
+        Note::RemovalDelayed {
+            check,
+            configured,
+            used,
+        } => {
             warn!(%check, ?configured, ?used, "DeregisterCriticalServiceAfter is too short");
         }
         Note::NotExposed { check } => {
@@ -151,7 +189,11 @@ pub(super) fn note(note: Note) {
         Note::NotRestored { check, why } => {
             warn!(%check, "cannot restore a check, register it again: {why}");
         }
-        Note::ServiceRemoved { service, name, check } => {
+        Note::ServiceRemoved {
+            service,
+            name,
+            check,
+        } => {
             warn!(
                 %service, %name, %check,
                 "service is deregistered: its check was critical for longer than \
@@ -174,7 +216,10 @@ pub(super) fn note(note: Note) {
              token, or check acl.tokens"
         ),
         Note::SyncFailed { waiting } => {
-            debug!(waiting, "services and checks that the catalog does not have yet");
+            debug!(
+                waiting,
+                "services and checks that the catalog does not have yet"
+            );
         }
     }
 }

@@ -48,11 +48,17 @@ impl Family {
         if counters.len() < VALUES_MAX && value.len() <= VALUE_BYTES_MAX {
             return self.grow(value);
         }
-        counters.get(OTHER).cloned().unwrap_or_else(|| self.grow(OTHER))
+        counters
+            .get(OTHER)
+            .cloned()
+            .unwrap_or_else(|| self.grow(OTHER))
     }
 
     fn grow(&self, value: &str) -> Counter {
-        let id = Id { name: self.name, labels: vec![(self.label, value.to_owned())] };
+        let id = Id {
+            name: self.name,
+            labels: vec![(self.label, value.to_owned())],
+        };
         let fresh = Counter(Arc::new(Series::new(id, self.epoch.clone())));
         self.counters.rcu(|known| {
             let mut grown = HashMap::clone(known);
@@ -80,7 +86,12 @@ impl Family {
     }
 
     pub fn read(&self, shown: usize, into: &mut Vec<Reading>) {
-        into.extend(self.counters.load().values().map(|counter| counter.0.read(shown)));
+        into.extend(
+            self.counters
+                .load()
+                .values()
+                .map(|counter| counter.0.read(shown)),
+        );
     }
 }
 
@@ -104,6 +115,9 @@ mod tests {
         }
         let before = family.0.counters.load_full();
         family.incr("one more");
-        assert!(Arc::ptr_eq(&before, &family.0.counters.load()), "the map was copied");
+        assert!(
+            Arc::ptr_eq(&before, &family.0.counters.load()),
+            "the map was copied"
+        );
     }
 }

@@ -68,7 +68,10 @@ impl Registry {
 
     fn all(&self) -> MutexGuard<'_, All> {
         // The vectors are consistent even after a panic.
-        self.shared.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared
+            .all
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn series(&self, name: &'static str, labels: Labels) -> Arc<Series> {
@@ -87,7 +90,11 @@ impl Registry {
         let gauge = Gauge::default();
         let shown = gauge.clone();
         self.compute(move |gauges| {
-            gauges.push(ComputedGauge { name, labels: labels.clone(), value: shown.value() });
+            gauges.push(ComputedGauge {
+                name,
+                labels: labels.clone(),
+                value: shown.value(),
+            });
         });
         gauge
     }
@@ -102,7 +109,12 @@ impl Registry {
     /// Creates counters that differ in one label.
     pub fn family(&self, name: &'static str, label: &'static str) -> CounterFamily {
         let (epoch, counters) = (self.shared.epoch.clone(), ArcSwap::default());
-        let family = Arc::new(Family { name, label, epoch, counters });
+        let family = Arc::new(Family {
+            name,
+            label,
+            epoch,
+            counters,
+        });
         self.all().families.push(family.clone());
         CounterFamily(family)
     }
@@ -134,7 +146,9 @@ impl Registry {
     pub fn last_interval(&self, name: &str) -> Aggregate {
         let (all, shown) = (self.all(), self.shared.epoch.now().saturating_sub(1));
         let sample = all.samples.iter().find(|sample| sample.id.name == name);
-        sample.map(|sample| sample.read(shown).interval).unwrap_or_default()
+        sample
+            .map(|sample| sample.read(shown).interval)
+            .unwrap_or_default()
     }
 
     /// All metrics of the last complete interval, or of the first one until it ends.
@@ -143,17 +157,29 @@ impl Registry {
         let shown = self.shared.epoch.now().saturating_sub(1);
         let mut gauges: Vec<ComputedGauge> = Vec::new();
         all.sources.iter().for_each(|source| source(&mut gauges));
-        let mut counters: Vec<Reading> =
-            all.counters.iter().map(|counter| counter.read(shown)).collect();
-        all.families.iter().for_each(|family| family.read(shown, &mut counters));
-        let mut samples: Vec<Reading> =
-            all.samples.iter().map(|sample| sample.read(shown)).collect();
+        let mut counters: Vec<Reading> = all
+            .counters
+            .iter()
+            .map(|counter| counter.read(shown))
+            .collect();
+        all.families
+            .iter()
+            .for_each(|family| family.read(shown, &mut counters));
+        let mut samples: Vec<Reading> = all
+            .samples
+            .iter()
+            .map(|sample| sample.read(shown))
+            .collect();
         drop(all);
         samples.retain(|sample| sample.total_count > 0);
         gauges.order_by(|a, b| (a.name, &a.labels).cmp(&(b.name, &b.labels)));
         for readings in [&mut counters, &mut samples] {
             readings.order_by(|a, b| (a.name, &a.labels).cmp(&(b.name, &b.labels)));
         }
-        Snapshot { gauges, counters, samples }
+        Snapshot {
+            gauges,
+            counters,
+            samples,
+        }
     }
 }

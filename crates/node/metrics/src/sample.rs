@@ -21,7 +21,11 @@ impl Sample {
 
     /// Records a number. Negative ones and NaN count as 0.
     pub fn record(&self, value: f64) {
-        let value = if value > 0.0 && value.is_finite() { value } else { 0.0 };
+        let value = if value > 0.0 && value.is_finite() {
+            value
+        } else {
+            0.0
+        };
         let empty = || (0..BUCKETS).map(|_| AtomicU32::new(0)).collect();
         let buckets = self.0.add(value).buckets.get_or_init(empty);
         if let Some(bucket) = buckets.get(bucket_of(value)) {
@@ -39,7 +43,10 @@ pub(super) fn quantiles(slots: &[Slot; 2]) -> Option<[f64; 3]> {
         }
     }
     let total: u64 = sums.iter().sum();
-    let filled = slots.iter().map(Slot::aggregate).filter(|slot| slot.count > 0);
+    let filled = slots
+        .iter()
+        .map(Slot::aggregate)
+        .filter(|slot| slot.count > 0);
     let (least, most) = filled
         .map(|slot| (slot.min, slot.max))
         .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
@@ -73,7 +80,9 @@ pub(super) fn numbers(slot: &Slot) -> Vec<(f64, u64)> {
 pub(super) fn bucket_of(value: f64) -> usize {
     let key = value.to_bits() >> DIGITS_DROPPED;
     let from_first = key.saturating_sub(FIRST_KEY);
-    usize::try_from(from_first).unwrap_or(BUCKETS).min(BUCKETS - 1)
+    usize::try_from(from_first)
+        .unwrap_or(BUCKETS)
+        .min(BUCKETS - 1)
 }
 
 /// The number in the middle of a bucket.

@@ -45,7 +45,11 @@ pub struct Aggregate {
 impl Aggregate {
     /// The mean, 0 if there was no number.
     pub fn mean(&self) -> f64 {
-        if self.count == 0 { 0.0 } else { self.sum / count_as_f64(self.count) }
+        if self.count == 0 {
+            0.0
+        } else {
+            self.sum / count_as_f64(self.count)
+        }
     }
 
     /// The standard deviation of the sample.
@@ -105,7 +109,11 @@ pub(super) struct Slot {
 
 impl Series {
     pub fn new(id: Id, epoch: Arc<Epoch>) -> Series {
-        Series { id, epoch, ..Series::default() }
+        Series {
+            id,
+            epoch,
+            ..Series::default()
+        }
     }
 
     fn slot(&self, epoch: usize) -> &Slot {
@@ -130,14 +138,21 @@ impl Series {
         let slot = self.slot(next);
         let count = slot.count.swap(0, Ordering::Relaxed);
         self.folded_count.fetch_add(count, Ordering::Relaxed);
-        add(&self.folded_sum, f64::from_bits(slot.sum.swap(0, Ordering::Relaxed)));
+        add(
+            &self.folded_sum,
+            f64::from_bits(slot.sum.swap(0, Ordering::Relaxed)),
+        );
         for cell in [&slot.squares, &slot.min, &slot.max] {
             cell.store(0, Ordering::Relaxed);
         }
         for bucket in slot.buckets.get().into_iter().flatten() {
             bucket.store(0, Ordering::Relaxed);
         }
-        let idle = if count == 0 { self.idle.load(Ordering::Relaxed) + 1 } else { 0 };
+        let idle = if count == 0 {
+            self.idle.load(Ordering::Relaxed) + 1
+        } else {
+            0
+        };
         self.idle.store(idle, Ordering::Relaxed);
         idle
     }
@@ -149,7 +164,10 @@ impl Series {
             name: self.id.name,
             labels: self.id.labels.clone(),
             interval: self.slot(shown).aggregate(),
-            total_count: counts.iter().map(|count| count.load(Ordering::Relaxed)).sum(),
+            total_count: counts
+                .iter()
+                .map(|count| count.load(Ordering::Relaxed))
+                .sum(),
             total_sum: [&self.folded_sum, &a.sum, &b.sum].map(float).iter().sum(),
             quantiles: quantiles(&self.slots),
             numbers: numbers(self.slot(shown)),

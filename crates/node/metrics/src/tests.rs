@@ -22,14 +22,23 @@ fn the_interval_that_ended_last_is_shown_and_totals_are_kept() {
     registry.rotate();
     counter.add(10);
     let second = only(&registry.snapshot().counters);
-    assert_eq!(second.interval, first.interval, "the second interval has not ended");
+    assert_eq!(
+        second.interval, first.interval,
+        "the second interval has not ended"
+    );
     assert_eq!(second.total_sum, 14.0);
     registry.rotate();
     let third = only(&registry.snapshot().counters);
-    assert_eq!((third.interval.count, third.interval.sum, third.total_sum), (1, 10.0, 14.0));
+    assert_eq!(
+        (third.interval.count, third.interval.sum, third.total_sum),
+        (1, 10.0, 14.0)
+    );
     registry.rotate();
     let fourth = only(&registry.snapshot().counters);
-    assert_eq!((fourth.interval.count, fourth.total_count, fourth.total_sum), (0, 3, 14.0));
+    assert_eq!(
+        (fourth.interval.count, fourth.total_count, fourth.total_sum),
+        (0, 3, 14.0)
+    );
 }
 
 #[test]
@@ -45,7 +54,10 @@ fn a_sample_that_measured_nothing_is_not_shown() {
         registry.rotate();
     }
     let later = only(&registry.snapshot().samples);
-    assert_eq!((later.quantiles, later.total_count, later.total_sum), (None, 1, 20.0));
+    assert_eq!(
+        (later.quantiles, later.total_count, later.total_sum),
+        (None, 1, 20.0)
+    );
 }
 
 #[test]
@@ -53,9 +65,18 @@ fn computed_gauges_are_worked_out_when_shown_and_all_are_sorted() {
     let registry = Registry::new();
     registry.gauge("b", Vec::new()).set(2.5);
     registry.compute(|gauges| {
-        gauges.push(ComputedGauge { name: "a", labels: Vec::new(), value: 1.0 });
+        gauges.push(ComputedGauge {
+            name: "a",
+            labels: Vec::new(),
+            value: 1.0,
+        });
     });
-    let names: Vec<_> = registry.snapshot().gauges.iter().map(|g| (g.name, g.value)).collect();
+    let names: Vec<_> = registry
+        .snapshot()
+        .gauges
+        .iter()
+        .map(|g| (g.name, g.value))
+        .collect();
     assert_eq!(names, [("a", 1.0), ("b", 2.5)]);
 }
 
@@ -71,9 +92,15 @@ fn a_family_has_a_counter_for_each_value_up_to_its_limit() {
     assert_eq!(counters.len(), 1025);
     let of = |value: &str| {
         let labelled = |reading: &&Reading| reading.labels[0].1 == value;
-        counters.iter().find(labelled).map(|reading| reading.total_sum)
+        counters
+            .iter()
+            .find(labelled)
+            .map(|reading| reading.total_sum)
     };
-    assert_eq!((of("s1"), of("other"), of("s1999")), (Some(2.0), Some(976.0), None));
+    assert_eq!(
+        (of("s1"), of("other"), of("s1999")),
+        (Some(2.0), Some(976.0), None)
+    );
 }
 
 #[test]
@@ -91,7 +118,10 @@ fn a_value_that_is_not_seen_for_an_hour_is_forgotten() {
 #[test]
 fn threads_that_count_together_lose_nothing() {
     let registry = Registry::new();
-    let (counter, sample) = (registry.counter("c", Vec::new()), registry.sample("s", Vec::new()));
+    let (counter, sample) = (
+        registry.counter("c", Vec::new()),
+        registry.sample("s", Vec::new()),
+    );
     let family = registry.family("f", "v");
     std::thread::scope(|scope| {
         for thread in 0..4 {
@@ -109,7 +139,10 @@ fn threads_that_count_together_lose_nothing() {
     let snapshot = registry.snapshot();
     assert_eq!(snapshot.samples[0].total_count, 4000);
     assert_eq!(snapshot.samples[0].total_sum, 4000.0);
-    assert_eq!(snapshot.counters.iter().map(|c| c.total_sum).sum::<f64>(), 8000.0);
+    assert_eq!(
+        snapshot.counters.iter().map(|c| c.total_sum).sum::<f64>(),
+        8000.0
+    );
 }
 
 proptest! {

@@ -66,16 +66,28 @@ impl Trends {
         let narrow = |count| u32::try_from(count).unwrap_or(u32::MAX);
         let counts = all.iter().map(|(name, it)| {
             let total = narrow(it.passing + it.warning + it.critical);
-            (self.hasher.hash_one(name), Counts { passing: narrow(it.passing), total })
+            (
+                self.hasher.hash_one(name),
+                Counts {
+                    passing: narrow(it.passing),
+                    total,
+                },
+            )
         });
         let new: HashMap<u64, Counts> = counts.collect();
-        let ServiceHistory { since_s, current, changes } = &mut *lock(&self.services);
+        let ServiceHistory {
+            since_s,
+            current,
+            changes,
+        } = &mut *lock(&self.services);
         let old = std::mem::replace(current, new);
         let Some(since_s) = since_s else {
             *since_s = Some(time_s);
             return;
         };
-        let changed = old.iter().filter(|(service, counts)| current.get(service) != Some(counts));
+        let changed = old
+            .iter()
+            .filter(|(service, counts)| current.get(service) != Some(counts));
         let added = current.keys().filter(|service| !old.contains_key(service));
         for &service in changed.map(|(service, _)| service).chain(added) {
             if changes.len() == TREND_CHANGES_MAX
@@ -84,19 +96,33 @@ impl Trends {
                 *since_s = dropped.time_s;
             }
             let before = old.get(&service).copied().unwrap_or_default();
-            changes.push_back(Change { time_s, service, before });
+            changes.push_back(Change {
+                time_s,
+                service,
+                before,
+            });
         }
     }
 
     /// The name is case-sensitive, like the permission to read it.
     pub fn service(&self, name: &str, now_s: u64) -> Vec<ServicePoint> {
         let (service, history) = (self.hasher.hash_one(name), lock(&self.services));
-        let Some(since_s) = history.since_s else { return Vec::new() };
+        let Some(since_s) = history.since_s else {
+            return Vec::new();
+        };
         let start_s = since_s.clamp(now_s.saturating_sub(SPAN_S), now_s);
-        let point = |time, Counts { passing, total }| ServicePoint { time, passing, total };
+        let point = |time, Counts { passing, total }| ServicePoint {
+            time,
+            passing,
+            total,
+        };
         let mut counts = history.current.get(&service).copied().unwrap_or_default();
         let (mut points, mut time_s) = (Vec::new(), now_s);
-        let recent = history.changes.iter().rev().take_while(|change| change.time_s > start_s);
+        let recent = history
+            .changes
+            .iter()
+            .rev()
+            .take_while(|change| change.time_s > start_s);
         for change in recent.filter(|change| change.service == service) {
             // The points stay sorted even if the clock was set back.
             time_s = time_s.min(change.time_s);
@@ -119,12 +145,20 @@ mod tests {
 
     /// Each service also has one critical instance.
     fn record(trends: &Trends, time_s: u64, all: &[(&str, usize)]) {
-        let counts = |passing| HealthCounts { passing, warning: 0, critical: 1 };
+        let counts = |passing| HealthCounts {
+            passing,
+            warning: 0,
+            critical: 1,
+        };
         trends.record_services(time_s, &all.iter().map(|it| (it.0, counts(it.1))).collect());
     }
 
     fn points(trends: &Trends, name: &str, now_s: u64) -> Vec<(u64, u32, u32)> {
-        trends.service(name, now_s).iter().map(|it| (it.time, it.passing, it.total)).collect()
+        trends
+            .service(name, now_s)
+            .iter()
+            .map(|it| (it.time, it.passing, it.total))
+            .collect()
     }
 
     #[test]
@@ -135,7 +169,10 @@ mod tests {
         record(&trends, 20, &[("web", 2), ("db", 1)]);
         record(&trends, 30, &[("web", 1)]);
         assert_eq!(points(&trends, "web", 40), [(10, 2, 3), (30, 1, 2)]);
-        assert_eq!(points(&trends, "db", 40), [(10, 0, 0), (20, 1, 2), (30, 0, 0)]);
+        assert_eq!(
+            points(&trends, "db", 40),
+            [(10, 0, 0), (20, 1, 2), (30, 0, 0)]
+        );
         assert_eq!(points(&trends, "db", SPAN_S + 25), [(25, 1, 2), (30, 0, 0)]);
         assert_eq!(points(&trends, "WEB", 40), [(10, 0, 0)]);
     }
@@ -156,10 +193,16 @@ mod tests {
     fn the_points_of_the_cluster_are_limited_and_sorted() {
         let trends = Trends::default();
         let record = |time| {
-            trends.record_cluster(ClusterPoint { time, ..ClusterPoint::default() });
+            trends.record_cluster(ClusterPoint {
+                time,
+                ..ClusterPoint::default()
+            });
             Vec::from_iter(trends.cluster().iter().map(|point| point.time))
         };
-        assert_eq!((0..400).map(|time| record(time).len()).max(), Some(TREND_POINTS_MAX));
+        assert_eq!(
+            (0..400).map(|time| record(time).len()).max(),
+            Some(TREND_POINTS_MAX)
+        );
         assert_eq!(record(41), [40, 41]);
         assert_eq!(record(SPAN_S + 40), [41, SPAN_S + 40]);
     }

@@ -94,12 +94,22 @@ impl RootSpec {
         let key = key.map_or_else(KeyPair::generate, KeyPair::from_pem)?;
         let mut params = params(&self.common_name, self.uri.as_deref(), self.valid_for)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages.extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
+        params
+            .key_usages
+            .extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
         params.name_constraints = (!self.domains.is_empty()).then(|| NameConstraints {
-            permitted_subtrees: self.domains.iter().cloned().map(GeneralSubtree::DnsName).collect(),
+            permitted_subtrees: self
+                .domains
+                .iter()
+                .cloned()
+                .map(GeneralSubtree::DnsName)
+                .collect(),
             excluded_subtrees: Vec::new(),
         });
-        Ok(PemPair { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
+        Ok(PemPair {
+            certificate: params.self_signed(&key)?.pem(),
+            key: key.serialize_pem(),
+        })
     }
 }
 
@@ -118,15 +128,21 @@ impl Authority {
                     && *certificate.public_key().subject_public_key.data == *key.public
             })
         };
-        let der =
-            CertificateDer::pem_slice_iter(certificates).map_while(Result::ok).find(is_of_key);
-        let der =
-            der.ok_or(AuthorityError::Unusable("its file contains no CA that matches the key"))?;
+        let der = CertificateDer::pem_slice_iter(certificates)
+            .map_while(Result::ok)
+            .find(is_of_key);
+        let der = der.ok_or(AuthorityError::Unusable(
+            "its file contains no CA that matches the key",
+        ))?;
         let not_after_s = CertificateInfo::parse(&der).map_or(0, |info| info.not_after_s);
         if not_after_s <= OffsetDateTime::now_utc().unix_timestamp() {
             return Err(AuthorityError::Unusable("it has expired"));
         }
-        Ok(Authority { certificate: der, key, not_after_s })
+        Ok(Authority {
+            certificate: der,
+            key,
+            not_after_s,
+        })
     }
 
     /// A certificate with a new key.
@@ -135,7 +151,10 @@ impl Authority {
     /// If a name is invalid.
     pub fn create(&self, spec: &LeafSpec) -> Result<PemPair, AuthorityError> {
         let key = KeyPair::generate()?;
-        Ok(PemPair { certificate: self.sign(spec, &key)?, key: key.serialize_pem() })
+        Ok(PemPair {
+            certificate: self.sign(spec, &key)?,
+            key: key.serialize_pem(),
+        })
     }
 
     /// The certificate for a key. It does not outlast the CA.
@@ -149,28 +168,39 @@ impl Authority {
             params.not_after = params.not_after.min(end);
         }
         for name in &spec.dns_names {
-            params.subject_alt_names.push(SanType::DnsName(name.as_str().try_into()?));
+            params
+                .subject_alt_names
+                .push(SanType::DnsName(name.as_str().try_into()?));
         }
-        params.subject_alt_names.extend(spec.addresses.iter().copied().map(SanType::IpAddress));
+        params
+            .subject_alt_names
+            .extend(spec.addresses.iter().copied().map(SanType::IpAddress));
         params.is_ca = IsCa::ExplicitNoCa;
         let key_id = self.key_id();
         params.use_authority_key_identifier_extension = key_id.is_some();
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if spec.used_by == LeafUse::Agent {
-            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+            params
+                .extended_key_usages
+                .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         if spec.used_by == LeafUse::Intermediate {
             (params.is_ca, params.extended_key_usages) =
                 (IsCa::Ca(BasicConstraints::Constrained(0)), Vec::new());
-            params.key_usages.extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
+            params
+                .key_usages
+                .extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
         }
         // rcgen cannot write every name or sign with every key, so it makes only a draft.
         let mut stand_in = CertificateParams::default();
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
-        let signed = reissue(draft.der(), &self.certificate, &self.key.algorithm, |body| {
-            self.key.signer.sign(body).ok()
-        });
+        let signed = reissue(
+            draft.der(),
+            &self.certificate,
+            &self.key.algorithm,
+            |body| self.key.signer.sign(body).ok(),
+        );
         let signed = signed.ok_or(AuthorityError::Unusable("the certificate is too large"))?;
         let verified = if spec.used_by == LeafUse::Intermediate {
             Ok(())
@@ -179,7 +209,9 @@ impl Authority {
         };
         verified.map_err(|error| {
             AuthorityError::Refused(
-                TlsFault::of(&error).unwrap_or(TlsFault::Unusable).explain(&spec.common_name, ""),
+                TlsFault::of(&error)
+                    .unwrap_or(TlsFault::Unusable)
+                    .explain(&spec.common_name, ""),
             )
         })?;
         Ok(to_pem("CERTIFICATE", &signed))
@@ -196,10 +228,11 @@ impl Authority {
 
     fn key_id(&self) -> Option<Vec<u8>> {
         let (_, ca) = x509_parser::parse_x509_certificate(&self.certificate).ok()?;
-        ca.iter_extensions().find_map(|it| match it.parsed_extension() {
-            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
-            _ => None,
-        })
+        ca.iter_extensions()
+            .find_map(|it| match it.parsed_extension() {
+                ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+                _ => None,
+            })
     }
 
     fn verify(&self, leaf: &CertificateDer<'_>, at: OffsetDateTime) -> Result<(), rustls::Error> {
@@ -231,13 +264,18 @@ fn params(
     valid_for: Duration,
 ) -> Result<CertificateParams, AuthorityError> {
     let (mut params, now) = (CertificateParams::default(), OffsetDateTime::now_utc());
-    let end = valid_for.try_into().ok().and_then(|time| now.checked_add(time));
+    let end = valid_for
+        .try_into()
+        .ok()
+        .and_then(|time| now.checked_add(time));
     (params.not_before, params.not_after) = (now - CLOCK_SKEW, end.ok_or(AuthorityError::TooLong)?);
     // Every JSON parser reads a number below 2^53 exactly.
     params.serial_number = Some(SerialNumber::from(random_u64() >> 12));
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, common_name);
+    params
+        .distinguished_name
+        .push(DnType::CommonName, common_name);
     if let Some(uri) = uri {
         params.subject_alt_names.push(SanType::URI(uri.try_into()?));
     }
@@ -258,7 +296,12 @@ impl CaKey {
             .load_private_key(PrivateKeyDer::from_pem_slice(pem).ok()?)
             .ok()?;
         let info = key.public_key()?;
-        let public = SubjectPublicKeyInfo::from_der(&info).ok()?.1.subject_public_key.data.to_vec();
+        let public = SubjectPublicKeyInfo::from_der(&info)
+            .ok()?
+            .1
+            .subject_public_key
+            .data
+            .to_vec();
         let algorithms = [
             (SignatureScheme::ECDSA_NISTP256_SHA256, alg_id::ECDSA_SHA256),
             (SignatureScheme::ECDSA_NISTP384_SHA384, alg_id::ECDSA_SHA384),
@@ -269,6 +312,10 @@ impl CaKey {
         let (signer, algorithm) = algorithms
             .into_iter()
             .find_map(|(scheme, algorithm)| Some((key.choose_scheme(&[scheme])?, algorithm)))?;
-        Some(CaKey { signer, algorithm, public })
+        Some(CaKey {
+            signer,
+            algorithm,
+            public,
+        })
     }
 }

@@ -57,7 +57,13 @@ pub struct CertificateRequest {
 /// If the operating system provides no entropy.
 pub fn new_key() -> Result<(String, Vec<u8>), AuthorityError> {
     let key = KeyPair::generate()?;
-    Ok((key.serialize_pem(), CertificateParams::default().serialize_request(&key)?.der().to_vec()))
+    Ok((
+        key.serialize_pem(),
+        CertificateParams::default()
+            .serialize_request(&key)?
+            .der()
+            .to_vec(),
+    ))
 }
 
 /// Creates a root for the trust domain of a cluster.
@@ -71,7 +77,12 @@ pub fn new_root(cluster_id: Uuid, valid_for: Duration) -> Result<CaRoot, Authori
 pub fn root_spec(cluster_id: Uuid, valid_for: Duration) -> RootSpec {
     let common_name = format!("pri-{:08x}.consul.ca", random_u64() >> 32);
     let uri = Some(format!("spiffe://{cluster_id}.consul"));
-    RootSpec { common_name, uri, domains: Vec::new(), valid_for }
+    RootSpec {
+        common_name,
+        uri,
+        domains: Vec::new(),
+        valid_for,
+    }
 }
 
 pub fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
@@ -97,8 +108,15 @@ pub fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
 
 /// The cluster that made a root. After a restore it may be another one.
 pub fn cluster_of(root: &str) -> Option<Uuid> {
-    let uri = CertificateInfo::parse_pem(root.as_bytes()).pop()?.uris.pop()?;
-    uri.strip_prefix("spiffe://")?.split_once('.')?.0.parse().ok()
+    let uri = CertificateInfo::parse_pem(root.as_bytes())
+        .pop()?
+        .uris
+        .pop()?;
+    uri.strip_prefix("spiffe://")?
+        .split_once('.')?
+        .0
+        .parse()
+        .ok()
 }
 
 /// When a certificate of this CA was made, in seconds since 1970.
@@ -136,7 +154,13 @@ pub fn sign(
     request: &CertificateRequest,
     valid_for: Duration,
 ) -> Result<String, SignError> {
-    let CertificateRequest { node, datacenter, dns_names, addresses, .. } = request;
+    let CertificateRequest {
+        node,
+        datacenter,
+        dns_names,
+        addresses,
+        ..
+    } = request;
     if dns_names.len() + addresses.len() > NAMES_MAX {
         return Err(SignError::TooManyNames);
     }
@@ -146,35 +170,52 @@ pub fn sign(
     let key = requested_key(&request.signing_request).map_err(SignError::InvalidRequest)?;
     let cluster = cluster_of(&root.root_cert).unwrap_or_default();
     let id = uri_part(node);
-    let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
+    let loopback = [
+        IpAddr::from(Ipv4Addr::LOCALHOST),
+        Ipv6Addr::LOCALHOST.into(),
+    ];
     let spec = LeafSpec {
         // With a blank, no program takes it for the name of a host.
         common_name: format!("client agent {node}"),
         dns_names: [&["localhost".to_owned()], &dns_names[..]].concat(),
         addresses: [&loopback, &addresses[..]].concat(),
-        uri: Some(format!("spiffe://{cluster}.consul/agent/client/dc/{datacenter}{NODE_MARK}{id}")),
+        uri: Some(format!(
+            "spiffe://{cluster}.consul/agent/client/dc/{datacenter}{NODE_MARK}{id}"
+        )),
         used_by: LeafUse::Agent,
         valid_for,
     };
-    let authority =
-        Authority::load(root.root_cert.as_bytes(), root.signing_key.expose().as_bytes());
-    authority.and_then(|ca| ca.sign(&spec, &key)).map_err(SignError::Authority)
+    let authority = Authority::load(
+        root.root_cert.as_bytes(),
+        root.signing_key.expose().as_bytes(),
+    );
+    authority
+        .and_then(|ca| ca.sign(&spec, &key))
+        .map_err(SignError::Authority)
 }
 
 /// False for the certificate of a service.
 pub fn is_of_agent(certificate: &CertificateInfo) -> bool {
-    certificate.uris.iter().any(|uri| uri.split('/').nth(3) == Some("agent"))
+    certificate
+        .uris
+        .iter()
+        .any(|uri| uri.split('/').nth(3) == Some("agent"))
 }
 
 /// True if a certificate of this CA is for this node.
 pub fn is_of_node(certificate: &CertificateInfo, node: &str) -> bool {
-    certificate.uris.iter().any(|uri| uri.ends_with(&format!("{NODE_MARK}{}", uri_part(node))))
+    certificate
+        .uris
+        .iter()
+        .any(|uri| uri.ends_with(&format!("{NODE_MARK}{}", uri_part(node))))
 }
 
 /// False for a wildcard, and for the name of a server in any datacenter.
 pub fn may_be_of_client(name: &str) -> bool {
     DnsName::try_from(name).is_ok()
-        && !name.split('.').any(|label| label.eq_ignore_ascii_case("server"))
+        && !name
+            .split('.')
+            .any(|label| label.eq_ignore_ascii_case("server"))
 }
 
 fn uri_part(name: &str) -> String {
@@ -187,5 +228,9 @@ fn uri_part(name: &str) -> String {
 
 /// Bytes as hexadecimal pairs with colons between them.
 fn colons(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
+    bytes
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect::<Vec<_>>()
+        .join(":")
 }

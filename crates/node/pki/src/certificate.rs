@@ -47,7 +47,9 @@ impl CertificateInfo {
 
     /// The certificates in a string, up to the first damage.
     pub fn parse_pem(pem: &[u8]) -> Vec<CertificateInfo> {
-        CertificateDer::pem_slice_iter(pem).map_while(|der| Self::parse(&der.ok()?)).collect()
+        CertificateDer::pem_slice_iter(pem)
+            .map_while(|der| Self::parse(&der.ok()?))
+            .collect()
     }
 }
 
@@ -55,10 +57,12 @@ impl CertificateInfo {
 pub fn key_id(pem: &str) -> Option<String> {
     let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
-    certificate.iter_extensions().find_map(|extension| match extension.parsed_extension() {
-        ParsedExtension::SubjectKeyIdentifier(id) => Some(format!("{id:x}")),
-        _ => None,
-    })
+    certificate
+        .iter_extensions()
+        .find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(format!("{id:x}")),
+            _ => None,
+        })
 }
 
 fn common_name(name: &X509Name<'_>) -> String {

@@ -34,7 +34,9 @@ impl TlsFault {
             Constraints,
             Algorithm,
         ];
-        all.into_iter().find(|fault| *fault as u8 == number).unwrap_or(Unusable)
+        all.into_iter()
+            .find(|fault| *fault as u8 == number)
+            .unwrap_or(Unusable)
     }
 
     /// The fault in an error of rustls, whichever side has found it.

@@ -11,7 +11,13 @@ const FLIGHTS_MAX: usize = 6;
 
 /// Why agents with the same settings would refuse this one; none if they would not.
 pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
-    let own = tls.settings.own.0.borrow().clone().filter(|_| !tls.settings.roots.is_empty())?;
+    let own = tls
+        .settings
+        .own
+        .0
+        .borrow()
+        .clone()
+        .filter(|_| !tls.settings.roots.is_empty())?;
     let name = &tls.settings.server_name;
     if !is_server {
         return Some(
@@ -20,7 +26,9 @@ pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
                 .explain("this agent", name),
         );
     }
-    let Err(error) = handshake(tls) else { return tls.own_fault() };
+    let Err(error) = handshake(tls) else {
+        return tls.own_fault();
+    };
     Some(
         TlsFault::of(&error)
             .map_or_else(|| error.to_string(), |it| it.explain("this server", name)),
@@ -28,8 +36,10 @@ pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
 }
 
 fn handshake(tls: &PortTls) -> Result<(), Error> {
-    let mut from =
-        Connection::from(ClientConnection::new(tls.connector.clone(), tls.name.clone())?);
+    let mut from = Connection::from(ClientConnection::new(
+        tls.connector.clone(),
+        tls.name.clone(),
+    )?);
     let mut to = Connection::from(ServerConnection::new(tls.acceptor.clone())?);
     for _ in 0..FLIGHTS_MAX {
         let mut flight = Vec::new();

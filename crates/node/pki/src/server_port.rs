@@ -68,7 +68,14 @@ impl PortTls {
     /// # Errors
     /// If the versions and suites do not fit together, or the name of servers is not a DNS name.
     pub fn new(settings: PortTlsSettings) -> Result<PortTls, Error> {
-        let PortTlsSettings { provider, versions, roots, own, server_name, .. } = &settings;
+        let PortTlsSettings {
+            provider,
+            versions,
+            roots,
+            own,
+            server_name,
+            ..
+        } = &settings;
         let algorithms = provider.signature_verification_algorithms;
         let name = ServerName::try_from(server_name.clone());
         let name =
@@ -78,7 +85,11 @@ impl PortTls {
             .with_client_cert_verifier(Arc::new(LaterVerifier { algorithms }))
             .with_cert_resolver(own.clone());
         let (roots, verifies_name) = (roots.clone(), settings.verifies_server_name);
-        let verifier = Arc::new(ServerVerifier { roots, verifies_name, algorithms });
+        let verifier = Arc::new(ServerVerifier {
+            roots,
+            verifies_name,
+            algorithms,
+        });
         let mut connector = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(versions)?
             .dangerous()
@@ -107,7 +118,11 @@ impl PortTls {
         let own = self.settings.own.0.borrow().clone();
         let chain = own.as_ref().map(|own| own.cert.as_slice());
         let admitted = self.admit(Some(chain?), Purpose::Servers, UnixTime::now(), &[]);
-        Some(admitted.err()?.explain("this server", &self.settings.server_name))
+        Some(
+            admitted
+                .err()?
+                .explain("this server", &self.settings.server_name),
+        )
     }
 
     /// Decides on a peer that has dialled. Its chain is none without TLS, and empty without a
@@ -119,7 +134,12 @@ impl PortTls {
         now: UnixTime,
         built_in: &[Arc<CaRoot>],
     ) -> Result<PeerRole, TlsFault> {
-        let PortTlsSettings { verifies_incoming, has_auto_encrypt, roots, .. } = &self.settings;
+        let PortTlsSettings {
+            verifies_incoming,
+            has_auto_encrypt,
+            roots,
+            ..
+        } = &self.settings;
         let is_open = match purpose {
             Purpose::Certificate => false,
             Purpose::Servers => !verifies_incoming && !self.settings.verifies_server_name,
@@ -129,7 +149,9 @@ impl PortTls {
             return is_open.then_some(PeerRole::Any).ok_or(TlsFault::NoTls);
         };
         if purpose == Purpose::Certificate {
-            return has_auto_encrypt.then_some(PeerRole::Any).ok_or(TlsFault::NoAutoEncrypt);
+            return has_auto_encrypt
+                .then_some(PeerRole::Any)
+                .ok_or(TlsFault::NoAutoEncrypt);
         }
         let by_built_in = || {
             let mut roots = RootCertStore::empty();
@@ -141,7 +163,9 @@ impl PortTls {
                 &roots,
                 now,
             )?);
-            info.filter(super::built_in::is_of_agent).map(PeerRole::Node).ok_or(TlsFault::Unusable)
+            info.filter(super::built_in::is_of_agent)
+                .map(PeerRole::Node)
+                .ok_or(TlsFault::Unusable)
         };
         let role = match (verify_chain(chain, roots, now), purpose) {
             (Ok(certificate), Purpose::Servers) => {
@@ -166,7 +190,9 @@ impl PortTls {
 
     /// The name of the servers of another datacenter, or of this one.
     pub fn name_in(&self, datacenter: Option<&str>) -> Option<ServerName<'static>> {
-        let Some(datacenter) = datacenter else { return Some(self.name.clone()) };
+        let Some(datacenter) = datacenter else {
+            return Some(self.name.clone());
+        };
         let domain = self.settings.server_name.splitn(3, '.').nth(2)?;
         ServerName::try_from(super::server_name(datacenter, domain)).ok()
     }
@@ -181,8 +207,12 @@ impl PortTls {
         let Some((first, others)) = chain.and_then(<[_]>::split_first) else {
             return !self.settings.verifies_outgoing;
         };
-        let verify = |name| self.verifier.verify_server_cert(first, others, &name, &[], now);
-        self.name_in(datacenter).is_some_and(|name| verify(name).is_ok())
+        let verify = |name| {
+            self.verifier
+                .verify_server_cert(first, others, &name, &[], now)
+        };
+        self.name_in(datacenter)
+            .is_some_and(|name| verify(name).is_ok())
     }
 }
 
@@ -195,7 +225,9 @@ pub fn verify_chain<'a, 'der>(
     let (first, others) = chain.split_first().ok_or(TlsFault::NoCertificate)?;
     let verified = chain::verify(first, others, roots, Role::Client, now)
         .and_then(|()| super::verifiers::refuse_service(first));
-    verified.map(|()| first).map_err(|error| TlsFault::of(&error).unwrap_or(TlsFault::Unusable))
+    verified
+        .map(|()| first)
+        .map_err(|error| TlsFault::of(&error).unwrap_or(TlsFault::Unusable))
 }
 
 /// No TLS.
@@ -216,7 +248,10 @@ impl Default for PortTlsSettings {
 }
 
 impl Default for PortTls {
-    #[expect(clippy::expect_used, reason = "the provider has suites for all versions")]
+    #[expect(
+        clippy::expect_used,
+        reason = "the provider has suites for all versions"
+    )]
     fn default() -> PortTls {
         PortTls::new(PortTlsSettings::default()).expect("the default settings")
     }

@@ -49,8 +49,10 @@ impl ServerKeys {
 
     pub fn have_signed<S: Statement>(&self, statement: &S, signature: &[u8]) -> bool {
         let message = append(statement, S::KIND.to_vec());
-        let mut keys =
-            self.0.iter().map(|key| UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key));
+        let mut keys = self
+            .0
+            .iter()
+            .map(|key| UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key));
         keys.any(|key| key.verify(&message, signature).is_ok())
     }
 }

@@ -26,7 +26,10 @@ impl RequestedNames {
         })?;
         let request =
             CertificateSigningRequestParams::from_der(&der).map_err(SignError::InvalidRequest)?;
-        let mut names = RequestedNames { der: der.to_vec(), ..RequestedNames::default() };
+        let mut names = RequestedNames {
+            der: der.to_vec(),
+            ..RequestedNames::default()
+        };
         for name in request.params.subject_alt_names {
             match name {
                 SanType::URI(uri) => names.uris.push(uri.as_str().to_owned()),

@@ -85,14 +85,19 @@ impl<T: Clone> EarlyCertificate<T> {
             self.0 = None;
             return Ok(new);
         }
-        self.0.take_if(|(held, _)| held.not_after_s <= now_s || held.issuer != validity.issuer);
+        self.0
+            .take_if(|(held, _)| held.not_after_s <= now_s || held.issuer != validity.issuer);
         if let Some((_, certificate)) = self.0.take_if(|(held, _)| held.contains(now_s)) {
             return Ok(certificate);
         }
         if validity.not_after_s <= now_s {
             return Err(WrongDate::EXPIRED);
         }
-        if self.0.as_ref().is_none_or(|(held, _)| validity.not_before_s < held.not_before_s) {
+        if self
+            .0
+            .as_ref()
+            .is_none_or(|(held, _)| validity.not_before_s < held.not_before_s)
+        {
             self.0 = Some((validity, new));
         }
         Err(WrongDate::EARLY)

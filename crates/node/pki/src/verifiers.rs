@@ -47,7 +47,9 @@ macro_rules! verify_signatures {
 
 /// rustls reports a key that is too short as a bad signature, which would point to the CA.
 fn with_cause(error: Error, certificate: &CertificateDer<'_>) -> Error {
-    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return error };
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
+        return error;
+    };
     match parsed.public_key().parsed() {
         Ok(PublicKey::RSA(key)) if key.modulus.len() < RSA_MODULUS_BYTES_MIN => {
             ChainError::WeakKey.into()
@@ -58,9 +60,12 @@ fn with_cause(error: Error, certificate: &CertificateDer<'_>) -> Error {
 
 /// A service of the mesh is no agent, even if a CA file contains the root of the mesh.
 pub(super) fn refuse_service(certificate: &CertificateDer<'_>) -> Result<(), Error> {
-    let uris = super::CertificateInfo::parse(certificate).map(|it| it.uris).unwrap_or_default();
-    let mut services =
-        uris.iter().filter_map(|uri| tribune_mesh_model::identity::ServiceIdentity::parse(uri));
+    let uris = super::CertificateInfo::parse(certificate)
+        .map(|it| it.uris)
+        .unwrap_or_default();
+    let mut services = uris
+        .iter()
+        .filter_map(|uri| tribune_mesh_model::identity::ServiceIdentity::parse(uri));
     if services.any(|it| it.trust_domain.ends_with(".consul")) {
         return Err(rustls::CertificateError::ApplicationVerificationFailure.into());
     }
@@ -106,12 +111,20 @@ pub struct ClientVerifier {
 
 impl ClientVerifier {
     pub fn new(roots: RootCertStore, algorithms: WebPkiSupportedAlgorithms) -> ClientVerifier {
-        ClientVerifier { subjects: roots.subjects(), roots, algorithms, is_required: true }
+        ClientVerifier {
+            subjects: roots.subjects(),
+            roots,
+            algorithms,
+            is_required: true,
+        }
     }
 
     /// With false, a client may also show no certificate.
     pub fn with_required(self, is_required: bool) -> ClientVerifier {
-        ClientVerifier { is_required, ..self }
+        ClientVerifier {
+            is_required,
+            ..self
+        }
     }
 
     /// True if both have the same CAs, and treat a client without a certificate alike.

@@ -224,7 +224,12 @@ mod tests {
             seen_at: 2,
         };
         let work = encode(&AgentWork::Read(read)).into();
-        AgentRequest { number: 5, answered: 4, remaining_ms: 1, work }
+        AgentRequest {
+            number: 5,
+            answered: 4,
+            remaining_ms: 1,
+            work,
+        }
     }
 
     #[test]
@@ -233,8 +238,13 @@ mod tests {
         let golden = [&[FORMAT, 5, 4, 1, 12][..], &work].concat();
         assert_eq!(encode(&request()), golden);
         assert_eq!(decode(&golden), Ok(request()));
-        let head =
-            AnswerHead { number: 5, content: Content::Rows, at: 7, leader: 1, last_contact_ms: 0 };
+        let head = AnswerHead {
+            number: 5,
+            content: Content::Rows,
+            at: 7,
+            leader: 1,
+            last_contact_ms: 0,
+        };
         let bytes = [encode(&head), b"rows".to_vec()].concat();
         assert_eq!(bytes, [&[FORMAT, 5, 1, 7, 1, 0][..], b"rows"].concat());
         assert_eq!(decode_begin(&bytes), Ok((head, &b"rows"[..])));

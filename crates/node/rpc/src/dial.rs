@@ -40,7 +40,9 @@ pub async fn greet(
     }
     frame::write_frame(stream, &first).await?;
     let welcome = frame::read_frame(stream).await?;
-    Ok(agent_message::decode::<Welcome>(&welcome).map_err(io::Error::other)?.refusal)
+    Ok(agent_message::decode::<Welcome>(&welcome)
+        .map_err(io::Error::other)?
+        .refusal)
 }
 
 /// Sends one request on a new connection. Returns the head and the content of a short answer.
@@ -50,7 +52,12 @@ pub async fn ask_once(
     remaining: Duration,
 ) -> io::Result<(AnswerHead, Vec<u8>)> {
     let (work, remaining_ms) = (agent_message::encode(work).into(), whole_ms(remaining));
-    let request = AgentRequest { number: 0, answered: 0, remaining_ms, work };
+    let request = AgentRequest {
+        number: 0,
+        answered: 0,
+        remaining_ms,
+        work,
+    };
     frame::write_frame(stream, &agent_message::encode(&request)).await?;
     let answer = frame::read_frame(stream).await?;
     let (head, content) = agent_message::decode_begin(&answer).map_err(io::Error::other)?;
@@ -68,7 +75,11 @@ pub struct Retry {
 impl Retry {
     pub fn new(delay_max: Duration) -> Retry {
         let delay = RETRY_DELAY_MIN.min(delay_max);
-        Retry { delay, delay_max, report_at: Some(Instant::now() + SILENCE_MAX) }
+        Retry {
+            delay,
+            delay_max,
+            report_at: Some(Instant::now() + SILENCE_MAX),
+        }
     }
 
     /// Reports an address that has not answered for long, once. Returns the time to wait.

@@ -24,7 +24,9 @@ pub const WRITE_STALL_MAX: Duration = Duration::from_secs(10);
 
 /// Appends a frame. False if the content is too long; `into` is unchanged then.
 pub fn put_frame(into: &mut impl BufMut, content: &[u8]) -> bool {
-    let length = u32::try_from(content.len()).ok().filter(|_| content.len() <= FRAME_BYTES_MAX);
+    let length = u32::try_from(content.len())
+        .ok()
+        .filter(|_| content.len() <= FRAME_BYTES_MAX);
     if let Some(length) = length {
         into.put_u32_le(length);
         into.put_slice(content);
@@ -66,7 +68,11 @@ pub async fn read_content(
 ) -> io::Result<Vec<u8>> {
     let mut content = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
     let read = from.take(length as u64).read_to_end(&mut content).await?;
-    if read < length { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(content) }
+    if read < length {
+        Err(ErrorKind::UnexpectedEof.into())
+    } else {
+        Ok(content)
+    }
 }
 
 /// Writes all bytes.
@@ -176,7 +182,10 @@ mod tests {
         let (mut ours, theirs) = tokio::io::duplex(10);
         let began = tokio::time::Instant::now();
         let error = write(&mut ours, &[0; 11]).await.unwrap_err();
-        assert_eq!((error.kind(), began.elapsed()), (ErrorKind::TimedOut, WRITE_STALL_MAX));
+        assert_eq!(
+            (error.kind(), began.elapsed()),
+            (ErrorKind::TimedOut, WRITE_STALL_MAX)
+        );
         drop(theirs);
     }
 }

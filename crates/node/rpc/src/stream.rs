@@ -37,7 +37,9 @@ impl Stream {
 
     /// The certificates of the peer; none without TLS.
     pub fn certificates(&self) -> Option<&[CertificateDer<'static>]> {
-        let Stream::Tls(stream) = self else { return None };
+        let Stream::Tls(stream) = self else {
+            return None;
+        };
         Some(stream.get_ref().1.peer_certificates().unwrap_or_default())
     }
 
@@ -121,5 +123,8 @@ pub fn set_options(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// A silent connection ends 19 seconds after its other end is gone.
-const KEEPALIVE: Keepalive =
-    Keepalive { idle: Duration::from_secs(10), interval: Duration::from_secs(3), probes: 3 };
+const KEEPALIVE: Keepalive = Keepalive {
+    idle: Duration::from_secs(10),
+    interval: Duration::from_secs(3),
+    probes: 3,
+};

@@ -17,7 +17,10 @@ use super::Server;
 /// The permissions of a caller by the state of this server.
 pub(super) fn known_rights(server: &Server, caller: &Caller) -> Option<Rights> {
     let shared = &server.shared;
-    shared.acl().rights(&shared.view(), caller, || shared.wall_ms()).ok()
+    shared
+        .acl()
+        .rights(&shared.view(), caller, || shared.wall_ms())
+        .ok()
 }
 
 /// The same, with the help of the leader if this server may be behind.
@@ -33,7 +36,11 @@ pub(super) async fn rights(
         Some(rights) if is_current || rights == Rights::All => return Ok(rights),
         _ => {}
     }
-    let read = Read { consistency, source: Source::Agent, ..Read::of(&caller) };
+    let read = Read {
+        consistency,
+        source: Source::Agent,
+        ..Read::of(&caller)
+    };
     let rules = <dyn Cluster>::read(server, query::own_rules(), read).await?;
     Ok(server.shared.acl().with_own_default(&caller, rules.clone()))
 }
@@ -61,16 +68,26 @@ pub(super) async fn check_signal(
     let rights = rights(server, caller, Consistency::Stale).await?;
     let mut node = Some(NodeName::default());
     if let (Signal::SessionRenew(id), Rights::Of(_)) = (signal, &rights) {
-        node = server.shared.view().sessions().get(*id).map(|row| row.node.clone());
+        node = server
+            .shared
+            .view()
+            .sessions()
+            .get(*id)
+            .map(|row| row.node.clone());
         if node.is_none() {
-            let read = Read { source: Source::Agent, ..Read::of(&Caller::Server) };
+            let read = Read {
+                source: Source::Agent,
+                ..Read::of(&Caller::Server)
+            };
             let found =
                 <dyn Cluster>::read(server, query::sessions(SessionQuery::Info(*id)), read).await?;
             node = found.first().map(|row| row.node.clone());
         }
     }
     let Some(node) = node else { return Ok(false) };
-    signal.need(&node).map_or(Ok(()), |need| rights.require(need))?;
+    signal
+        .need(&node)
+        .map_or(Ok(()), |need| rights.require(need))?;
     Ok(true)
 }
 
@@ -91,7 +108,8 @@ pub(super) async fn filter_reports(
         SignalOutcome::Traffic(pairs) => pairs.retain(|(to, from, _)| shows(to) && shows(from)),
         SignalOutcome::Calls(list) => {
             let count = list.pairs.len();
-            list.pairs.retain(|pair| shows(&pair.destination) && shows(&pair.source));
+            list.pairs
+                .retain(|pair| shows(&pair.destination) && shows(&pair.source));
             list.is_filtered = list.pairs.len() < count;
         }
         _ => {}

@@ -21,8 +21,15 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, ClusterError> {
     let shared = &server.shared;
-    server.rights(read.caller.clone(), read.consistency).await?.require(Resource::Acl.write(""))?;
-    let at = server.ask(Query::ConnectRoots, Read { wait: None, ..read }).await?.answer().at;
+    server
+        .rights(read.caller.clone(), read.consistency)
+        .await?
+        .require(Resource::Acl.write(""))?;
+    let at = server
+        .ask(Query::ConnectRoots, Read { wait: None, ..read })
+        .await?
+        .answer()
+        .at;
     let until = shared.now() + shared.leader_wait();
     while shared.view().at() < at {
         if shared.now() >= until {
@@ -57,7 +64,14 @@ impl AgentExports {
         let open = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (reply, offset, export) = match step {
             ExportStep::Begin(consistency) => {
-                let export = begin(server, Read { consistency, ..Read::of(caller) }).await?;
+                let export = begin(
+                    server,
+                    Read {
+                        consistency,
+                        ..Read::of(caller)
+                    },
+                )
+                .await?;
                 (Reply::ExportHead(export.head), 0, export)
             }
             ExportStep::Part(offset) => {
@@ -66,7 +80,9 @@ impl AgentExports {
                     let at = open.iter().position(|(next, _)| *next == (id, offset));
                     at.and_then(|at| open.remove(at))
                 };
-                let Some((_, mut export)) = found else { return Ok(Reply::ExportPart(None)) };
+                let Some((_, mut export)) = found else {
+                    return Ok(Reply::ExportPart(None));
+                };
                 let Some(part) = export.parts.next().await.transpose()? else {
                     return Ok(Reply::ExportPart(None));
                 };

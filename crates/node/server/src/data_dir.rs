@@ -21,8 +21,12 @@ pub(super) const LOG_DIR: &str = "log";
 /// Files that only a server of Consul has in its data directory.
 ///
 /// Source: Consul 2.1 documentation of `data_dir`, and directories that its agents have made.
-pub const CONSUL_SERVER_FILES: [&str; 4] =
-    ["raft/raft.db", "raft/wal", "raft/peers.info", "server_metadata.json"];
+pub const CONSUL_SERVER_FILES: [&str; 4] = [
+    "raft/raft.db",
+    "raft/wal",
+    "raft/peers.info",
+    "server_metadata.json",
+];
 /// Files that Consul's client agents have too.
 pub const CONSUL_CLIENT_FILES: [&str; 2] = ["serf", "node-id"];
 
@@ -154,8 +158,9 @@ impl DataDir {
             None => missing_identity(path, options)?,
         };
         let disk = FileDisk::open(&path.join(LOG_DIR))?;
-        let saved =
-            saved.map(|identity| recovery::finish(identity, &mut root, &disk)).transpose()?;
+        let saved = saved
+            .map(|identity| recovery::finish(identity, &mut root, &disk))
+            .transpose()?;
         let mut identity = match (saved, missing) {
             (None, Some(_)) if has_log(path) => {
                 recover_identity(&disk, &options.node).map_err(Box::new)?
@@ -167,7 +172,10 @@ impl DataDir {
             (None, None) => Identity::fresh(None),
         };
         if let Some(accepted) = missing {
-            tracing::warn!(missing = accepted, "continuing without a part of the data directory");
+            tracing::warn!(
+                missing = accepted,
+                "continuing without a part of the data directory"
+            );
         }
         identity.node_id = options.node_id.unwrap_or(identity.node_id);
         identity.had_no_log = options.is_client && !has_log(path);
@@ -176,13 +184,23 @@ impl DataDir {
         }
         identity.log_mark = log_mark::read(path, identity.raft_id());
         identity.begin(&mut root)?;
-        Ok(DataDir { identity, disk, root, is_client: options.is_client, _lock: lock })
+        Ok(DataDir {
+            identity,
+            disk,
+            root,
+            is_client: options.is_client,
+            _lock: lock,
+        })
     }
 
     /// Notices when somebody removes a part of the directory.
     pub fn monitor(&self) -> DirMonitor {
         let log = (!self.is_client).then(|| self.disk.clone());
-        DirMonitor { root: self.root.clone(), log, has_registrations: false }
+        DirMonitor {
+            root: self.root.clone(),
+            log,
+            has_registrations: false,
+        }
     }
 
     /// Records that all files exist. From then on, a start fails if one is missing.
@@ -203,10 +221,16 @@ impl DataDir {
     /// If the identity cannot be written.
     pub fn record_stop(mut self) -> Result<(), DataDirError> {
         if !self.root.is_directory_in_place() {
-            return Err(DataDirError::Removed { path: self.root.root().to_owned() });
+            return Err(DataDirError::Removed {
+                path: self.root.root().to_owned(),
+            });
         }
         self.identity.registrations_bytes = registrations_bytes(self.root.root());
-        let removed = if self.is_client { None } else { self.disk.removed() };
+        let removed = if self.is_client {
+            None
+        } else {
+            self.disk.removed()
+        };
         if removed.is_none() {
             self.identity.newest_log_file = newest_log_file(&self.disk)?;
         }
@@ -244,11 +268,17 @@ fn refuse_consul(path: &Path) -> Result<(), DataDirError> {
     let mut files = CONSUL_SERVER_FILES.into_iter().chain(CONSUL_CLIENT_FILES);
     let found = files.find(|file| path.join(file).exists());
     if let Some(file) = found.filter(|_| !path.join(IDENTITY_FILE).exists()) {
-        return Err(DataDirError::Consul { path: path.to_owned(), file });
+        return Err(DataDirError::Consul {
+            path: path.to_owned(),
+            file,
+        });
     }
     let file = path.join(PEERS_FILE);
     if file.exists() {
-        Err(DataDirError::PeersFile { path: path.to_owned(), file })
+        Err(DataDirError::PeersFile {
+            path: path.to_owned(),
+            file,
+        })
     } else {
         Ok(())
     }
@@ -264,7 +294,11 @@ fn missing_identity(
     if !has_log && registrations_bytes(path).is_none() {
         return Ok(None);
     }
-    let instead = if has_log { "to restore it from the log" } else { "to get a new one" };
+    let instead = if has_log {
+        "to restore it from the log"
+    } else {
+        "to get a new one"
+    };
     let accepted = options.accepts(path, IDENTITY_FILE, "which identifies the agent", instead)?;
     if !has_log && !options.is_client {
         options.accepts(path, LOG_DIR, LOG_HOLDS, "to start without any")?;
@@ -290,11 +324,19 @@ fn missing_files(
             options.accepts(path, REGISTRATIONS_FILE, holds, "to continue without them")?;
         }
         // The file is never empty, and does not change after a clean stop.
-        Some(found) if identity.registrations_bytes.map_or(found == 0, |bytes| bytes != found) => {
+        Some(found)
+            if identity
+                .registrations_bytes
+                .map_or(found == 0, |bytes| bytes != found) =>
+        {
             let expected = identity.registrations_bytes.unwrap_or(1);
             if !options.has_accepted(REGISTRATIONS_FILE) {
                 let file = path.join(REGISTRATIONS_FILE);
-                return Err(DataDirError::Truncated { file, found, expected });
+                return Err(DataDirError::Truncated {
+                    file,
+                    found,
+                    expected,
+                });
             }
         }
         Some(_) => {}
@@ -335,13 +377,20 @@ impl DataDirOptions {
         if self.has_accepted(name) {
             return Ok(Some(name));
         }
-        Err(DataDirError::Missing { file: path.join(name), name, holds, instead })
+        Err(DataDirError::Missing {
+            file: path.join(name),
+            name,
+            holds,
+            instead,
+        })
     }
 }
 
 /// The current length of the file of registrations.
 fn registrations_bytes(path: &Path) -> Option<u64> {
-    std::fs::metadata(path.join(REGISTRATIONS_FILE)).ok().map(|found| found.len())
+    std::fs::metadata(path.join(REGISTRATIONS_FILE))
+        .ok()
+        .map(|found| found.len())
 }
 
 /// True if the log has a segment or a snapshot. The ballast and temporary files do not count.

@@ -29,7 +29,11 @@ pub(super) async fn pass_on(
     let opened = opened.unwrap_or_else(|_| Err(io::Error::other("it does not answer")));
     let refusal = opened.as_ref().err().map(ToString::to_string);
     frame::write_frame(&mut agent, &agent_message::encode(&Welcome { refusal })).await?;
-    let OpenConnection { mut stream, session, .. } = opened?;
+    let OpenConnection {
+        mut stream,
+        session,
+        ..
+    } = opened?;
     let copy = async { copy_bidirectional(&mut agent, &mut stream).await.map(drop) };
     session.while_allowed(Box::pin(copy)).await
 }
@@ -42,8 +46,10 @@ async fn open(
     let unknown = || io::Error::other("it is not in the WAN pool");
     let (pool, access) = settings.wan.as_ref().ok_or_else(unknown)?;
     // A client agent of an earlier version does not ask for conflicts.
-    if let Some(conflict) =
-        pool.name_conflicts().iter().find(|it| it.is_about(&greeting.datacenter))
+    if let Some(conflict) = pool
+        .name_conflicts()
+        .iter()
+        .find(|it| it.is_about(&greeting.datacenter))
     {
         return Err(io::Error::other(conflict.to_string()));
     }

@@ -44,8 +44,17 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
     pub fn new(writer: LogWriter<D>, disk: D, replica: JobSender, clock: Clock) -> Self {
         let (own_jobs, jobs) = channel();
         let waker = own_jobs.clone();
-        replica.turns.set_disk(move || drop(waker.send(DiskJob::Turn)));
-        DiskThread { writer, disk, jobs, own_jobs, replica, clock }
+        replica
+            .turns
+            .set_disk(move || drop(waker.send(DiskJob::Turn)));
+        DiskThread {
+            writer,
+            disk,
+            jobs,
+            own_jobs,
+            replica,
+            clock,
+        }
     }
 
     /// Runs until [`DiskJob::Stop`] or a fatal error.
@@ -83,7 +92,14 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
             self.replica.turns.set_disk_busy(false);
             let job = self.next_job(self.writer.wait_max().unwrap_or(IDLE_INTERVAL));
             self.replica.turns.set_disk_busy(true);
-            let DiskThread { writer, disk, own_jobs, replica, clock, .. } = self;
+            let DiskThread {
+                writer,
+                disk,
+                own_jobs,
+                replica,
+                clock,
+                ..
+            } = self;
             let mut emit = |output| match output {
                 LogOutput::Event(event) => {
                     log_event(event);
@@ -148,7 +164,11 @@ fn start_prefill<D: Disk + Clone + 'static>(
         .inspect_err(|error| {
             // The log then creates the segment itself.
             let (call, name) = ("starting a thread to fill", "the next log file".to_owned());
-            let error = DiskError::Io { call, name, text: error.to_string() };
+            let error = DiskError::Io {
+                call,
+                name,
+                text: error.to_string(),
+            };
             let _ = jobs.send(DiskJob::Prefilled(Err(error)));
         })
         .ok()

@@ -99,22 +99,34 @@ impl Server {
         caller: &Caller,
         address: Option<IpAddr>,
     ) -> Result<(), ClusterError> {
-        let Some(limits) = &*self.shared.limits.load() else { return Ok(()) };
+        let Some(limits) = &*self.shared.limits.load() else {
+            return Ok(());
+        };
         let now = self.shared.now();
         let rights = access::known_rights(self, caller);
         let rights = rights.filter(|rights| rights.caller().is_some_and(|it| !it.is_anonymous()));
         let accessor = rights.map(|rights| rights.accessor().to_owned());
         let sender = RequestSender { accessor, address };
-        let verdict =
-            limits.lock().unwrap_or_else(PoisonError::into_inner).check(is_write, sender, now);
+        let verdict = limits
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .check(is_write, sender, now);
         if verdict == RateVerdict::Within {
             return Ok(());
         }
-        let limit = if is_write { "global/write" } else { "global/read" };
+        let limit = if is_write {
+            "global/write"
+        } else {
+            "global/read"
+        };
         self.metrics.exceeded.incr(limit);
         let is_refused = verdict == RateVerdict::Refused;
         tracing::debug!(limit, is_refused, "a request exceeds limits.request_limits");
-        if is_refused { Err(ClusterError::RateLimited) } else { Ok(()) }
+        if is_refused {
+            Err(ClusterError::RateLimited)
+        } else {
+            Ok(())
+        }
     }
 
     /// The same for a write. What keeps services and locks correct has no limit.
@@ -223,7 +235,9 @@ impl Server {
         wakeup: Option<oneshot::Receiver<Wakeup<SharedAnswer>>>,
         until: Duration,
     ) -> Result<Option<Wakeup<SharedAnswer>>, ClusterError> {
-        let Some(wakeup) = wakeup else { return Ok(None) };
+        let Some(wakeup) = wakeup else {
+            return Ok(None);
+        };
         tokio::select! {
             woken = wakeup => woken.map(Some).map_err(|_| ClusterError::Stopping),
             () = tokio::time::sleep(until.saturating_sub(self.shared.now())) => Ok(None),
@@ -244,12 +258,17 @@ impl Server {
     ) -> impl Future<Output = Result<Outcome, ClusterError>> {
         let (began, sample) = (self.shared.now(), self.metrics.write(&command));
         let reader = matches!(command, Command::Txn(_)).then(|| write.caller.clone());
-        let (priority, (responder, answer)) =
-            (Priority::of_write(&command, write.source), oneshot::channel());
+        let (priority, (responder, answer)) = (
+            Priority::of_write(&command, write.source),
+            oneshot::channel(),
+        );
         let queued = check_datacenter(write.datacenter.as_deref(), &self.profile.datacenter)
             .and_then(|()| self.check_write_rate(&command, &write))
             .and_then(|()| {
-                self.jobs.request(ReplicaJob::Write(command, write, origin, responder), priority)
+                self.jobs.request(
+                    ReplicaJob::Write(command, write, origin, responder),
+                    priority,
+                )
             });
         self.count(async move {
             queued?;
@@ -280,7 +299,9 @@ impl Server {
         let began = self.shared.now();
         let is_renewal = matches!(signal, Signal::SessionRenew(_));
         let priority = Priority::of_signal(&signal);
-        let mut outcome = self.send(priority, |it| ReplicaJob::Signal(signal, it)).await;
+        let mut outcome = self
+            .send(priority, |it| ReplicaJob::Signal(signal, it))
+            .await;
         if let Ok(
             reports @ (SignalOutcome::Reports(..)
             | SignalOutcome::Traffic(_)
@@ -290,7 +311,9 @@ impl Server {
             access::filter_reports(self, caller, reports).await?;
         }
         if is_renewal {
-            self.metrics.session_renew.record_time(self.shared.now().saturating_sub(began));
+            self.metrics
+                .session_renew
+                .record_time(self.shared.now().saturating_sub(began));
         }
         outcome
     }
@@ -334,7 +357,9 @@ impl Server {
             return;
         }
         access::await_level(self, tribune_state::level::LEVEL_OPERATOR).await;
-        let Profile { raft_id, process, .. } = *self.profile;
+        let Profile {
+            raft_id, process, ..
+        } = *self.profile;
         let reason = LeaveReason::Stopped { process };
         let command = Command::System(SystemCommand::Leave { raft_id, reason });
         let why = match self.propose(command, Write::of_server()).await {
@@ -388,7 +413,11 @@ impl Server {
 
     /// Lets prepared queries fail over to other datacenters.
     pub fn set_federation(&self, federation: &Arc<Federation>) {
-        let _ = self.profile.calls.federation.set(Arc::downgrade(federation));
+        let _ = self
+            .profile
+            .calls
+            .federation
+            .set(Arc::downgrade(federation));
     }
 
     /// The number of waiting queries.
@@ -403,7 +432,11 @@ impl Server {
     pub async fn await_writable(&self) -> Result<(), ClusterError> {
         let until = self.shared.now() + self.shared.leader_wait;
         let has_leader = self.await_role(until, |role| role.leader != 0).await?;
-        if has_leader { Ok(()) } else { Err(ClusterError::NoLeader) }
+        if has_leader {
+            Ok(())
+        } else {
+            Err(ClusterError::NoLeader)
+        }
     }
 }
 
@@ -432,25 +465,47 @@ impl ClusterStatus for Server {
 
     fn is_superseded(&self) -> bool {
         let has_rivals = self.has_rivals.load(Ordering::SeqCst);
-        let rivals = if has_rivals { Rivals::Electable } else { Rivals::None };
-        Duty { mode: self.shared.view().mode(), rivals }.is_superseded()
+        let rivals = if has_rivals {
+            Rivals::Electable
+        } else {
+            Rivals::None
+        };
+        Duty {
+            mode: self.shared.view().mode(),
+            rivals,
+        }
+        .is_superseded()
     }
 
     fn contact(&self) -> Contact {
         let role = self.shared.role();
         let silence = self.shared.now().saturating_sub(role.heard_at);
         let last_contact_ms = if role.is_leader { 0 } else { whole_ms(silence) };
-        Contact { known_leader: role.leader != 0, last_contact_ms }
+        Contact {
+            known_leader: role.leader != 0,
+            last_contact_ms,
+        }
     }
 
     fn status(&self) -> Status {
         let (role, view) = (self.shared.role(), self.shared.view());
         let own_address = &self.profile.rpc_address;
         let address = |id| view.server(id).map(|row| row.address.clone());
-        let peers: Vec<String> = view.current_servers().map(|row| row.address.clone()).collect();
+        let peers: Vec<String> = view
+            .current_servers()
+            .map(|row| row.address.clone())
+            .collect();
         Status {
-            leader: if role.is_leader { Some(own_address.clone()) } else { address(role.leader) },
-            peers: if peers.is_empty() { vec![own_address.clone()] } else { peers },
+            leader: if role.is_leader {
+                Some(own_address.clone())
+            } else {
+                address(role.leader)
+            },
+            peers: if peers.is_empty() {
+                vec![own_address.clone()]
+            } else {
+                peers
+            },
             is_leader: role.is_leader,
             term: role.term,
             applied: view.at().0,
@@ -473,20 +528,37 @@ impl Upkeep for Server {
             *tables.entry(row.table()).or_default() += row.bytes();
         }
         let others = [
-            ("answers", "caches", self.shared.with_answers(|cache| cache.bytes())),
+            (
+                "answers",
+                "caches",
+                self.shared.with_answers(|cache| cache.bytes()),
+            ),
             ("journal of the feed", "caches", self.view().journal_bytes()),
-            ("blocking queries", "queues", self.shared.with_waiters(|all| all.query_bytes())),
+            (
+                "blocking queries",
+                "queues",
+                self.shared.with_waiters(|all| all.query_bytes()),
+            ),
             ("writes", "queues", self.jobs.bytes()),
         ];
-        tables.into_iter().map(|(name, bytes)| (name, "tables", bytes)).chain(others).collect()
+        tables
+            .into_iter()
+            .map(|(name, bytes)| (name, "tables", bytes))
+            .chain(others)
+            .collect()
     }
 
     fn set_limits(&self, limits: &ClusterLimits) {
         let requests = RequestLimits::new(limits.mode, limits.reads_per_s, limits.writes_per_s);
-        let requests = requests.is_enabled().then(|| Arc::new(Mutex::new(requests)));
+        let requests = requests
+            .is_enabled()
+            .then(|| Arc::new(Mutex::new(requests)));
         self.shared.limits.store(requests);
         let agents = limits.agents_per_address_max;
-        self.shared.agents.per_address_max.store(agents, Ordering::Relaxed);
+        self.shared
+            .agents
+            .per_address_max
+            .store(agents, Ordering::Relaxed);
     }
 }
 
@@ -514,7 +586,12 @@ mod tests {
             calls: Default::default(),
         };
         let server = Server {
-            shared: Arc::new(Shared::new(view, Clock::start(), leader_wait, Arc::default())),
+            shared: Arc::new(Shared::new(
+                view,
+                Clock::start(),
+                leader_wait,
+                Arc::default(),
+            )),
             jobs,
             profile: Arc::new(profile),
             metrics: Arc::new(ServerMetrics::new(&Registry::new()).requests),

@@ -87,7 +87,10 @@ impl Identity {
     /// A replacement for the lost identity of the server with this Raft id.
     pub(crate) fn of_raft_id(raft_id: u64, node_id: Option<Uuid>) -> Identity {
         let (_, low) = random_uuid().as_u64_pair();
-        Identity { incarnation: Uuid::from_u64_pair(raft_id, low), ..Identity::fresh(node_id) }
+        Identity {
+            incarnation: Uuid::from_u64_pair(raft_id, low),
+            ..Identity::fresh(node_id)
+        }
     }
 
     /// Reads the identity of a directory; none if the file does not exist.
@@ -95,7 +98,9 @@ impl Identity {
     /// # Errors
     /// If the file cannot be read or understood.
     pub fn read(data_dir: &FileDisk) -> Result<Option<Identity>, IdentityError> {
-        let Some(bytes) = read_file(data_dir, IDENTITY_FILE)? else { return Ok(None) };
+        let Some(bytes) = read_file(data_dir, IDENTITY_FILE)? else {
+            return Ok(None);
+        };
         match serde_json::from_slice::<Identity>(&bytes) {
             Ok(identity) if identity.format == FORMAT => Ok(Some(identity)),
             Ok(identity) => Err(IdentityError::Newer(identity.format)),

@@ -81,7 +81,11 @@ pub(crate) fn queue() -> (JobSender, JobQueue) {
     let (sender, receiver) = channel();
     let bytes = Arc::new(AtomicUsize::new(0));
     (
-        JobSender { sender, turns: Arc::default(), bytes: bytes.clone() },
+        JobSender {
+            sender,
+            turns: Arc::default(),
+            bytes: bytes.clone(),
+        },
         JobQueue { receiver, bytes },
     )
 }
@@ -118,7 +122,9 @@ impl JobSender {
             return Err(ClusterError::Overloaded);
         }
         let is_write = matches!(job, ReplicaJob::Write(..));
-        self.sender.send((bytes, job)).map_err(|_| ClusterError::Stopping)?;
+        self.sender
+            .send((bytes, job))
+            .map_err(|_| ClusterError::Stopping)?;
         if is_write {
             self.turns.wake_for_write()
         } else {
@@ -144,12 +150,18 @@ impl JobSender {
 impl JobQueue {
     #[cfg(test)]
     pub fn recv_timeout(&self, wait: std::time::Duration) -> Option<ReplicaJob> {
-        self.receiver.recv_timeout(wait).ok().map(|job| self.count_received(job))
+        self.receiver
+            .recv_timeout(wait)
+            .ok()
+            .map(|job| self.count_received(job))
     }
 
     /// The next job, if one is queued.
     pub fn try_recv(&self) -> Option<ReplicaJob> {
-        self.receiver.try_recv().ok().map(|job| self.count_received(job))
+        self.receiver
+            .try_recv()
+            .ok()
+            .map(|job| self.count_received(job))
     }
 
     fn count_received(&self, (bytes, job): (usize, ReplicaJob)) -> ReplicaJob {
@@ -175,14 +187,26 @@ mod tests {
     fn a_queue_refuses_requests_in_the_order_of_their_priority() {
         let (jobs, queue) = queue();
         let mut added = Vec::new();
-        for priority in [Priority::List, Priority::Read, Priority::Watch, Priority::Write] {
+        for priority in [
+            Priority::List,
+            Priority::Read,
+            Priority::Watch,
+            Priority::Write,
+        ] {
             while jobs.request(ReplicaJob::Stop, priority).is_ok() {
                 added.push(priority);
             }
-            assert_eq!(jobs.request(ReplicaJob::Stop, priority), Err(ClusterError::Overloaded));
+            assert_eq!(
+                jobs.request(ReplicaJob::Stop, priority),
+                Err(ClusterError::Overloaded)
+            );
         }
         let quarter = JOBS_BYTES_MAX / JOB_FIXED_BYTES / 4;
-        assert!(added.chunk_by(|one, other| one == other).all(|part| part.len() == quarter));
+        assert!(
+            added
+                .chunk_by(|one, other| one == other)
+                .all(|part| part.len() == quarter)
+        );
         jobs.request(ReplicaJob::Stop, Priority::Essential).unwrap();
         jobs.send(ReplicaJob::Stop);
         for _ in 0..3 {

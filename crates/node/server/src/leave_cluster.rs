@@ -26,16 +26,29 @@ const FORMER_LOG: &str = "log.former-";
 pub fn leave_log(path: &Path, successor: ClusterId) -> Result<(), DataDirError> {
     let _lock = DirLock::acquire(path)?;
     let mut root = FileDisk::open_existing(path)?;
-    let Some(mut identity) = Identity::read(&root)? else { return Ok(()) };
+    let Some(mut identity) = Identity::read(&root)? else {
+        return Ok(());
+    };
     // This has no effect as long as there is a log.
-    own_cluster::write(path, &RememberedCluster { id: successor, earlier: None, size: 0 })?;
+    own_cluster::write(
+        path,
+        &RememberedCluster {
+            id: successor,
+            earlier: None,
+            size: 0,
+        },
+    )?;
     // A start must not take the log for lost.
     identity.is_complete = false;
     identity.save(&mut root)?;
     let former = format!("{FORMER_LOG}{}", identity.incarnation);
     fs::rename(path.join(LOG_DIR), path.join(former)).map_err(|error| {
         let (call, name) = ("rename", path.join(LOG_DIR).display().to_string());
-        DiskError::Io { call, name, text: error.to_string() }
+        DiskError::Io {
+            call,
+            name,
+            text: error.to_string(),
+        }
     })?;
     root.sync_dir()?;
     Ok(Identity::fresh(Some(identity.node_id)).save(&mut root)?)

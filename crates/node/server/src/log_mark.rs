@@ -34,7 +34,10 @@ pub fn write(data_dir: &Path, (raft_id, position): (u64, u64)) {
 /// The position for the log with this Raft id.
 pub(super) fn read(data_dir: &Path, raft_id: u64) -> Option<u64> {
     let text = fs::read_to_string(data_dir.join(FILE)).ok()?;
-    text.strip_prefix(&format!("{raft_id:016x} "))?.trim().parse().ok()
+    text.strip_prefix(&format!("{raft_id:016x} "))?
+        .trim()
+        .parse()
+        .ok()
 }
 
 pub(super) fn remove(data_dir: &Path) {

@@ -76,7 +76,10 @@ impl SurvivingServer {
         }
         let owner = std::fs::metadata(path).map_or(0, |found| found.uid());
         if owner != tribune_os::posix::geteuid().as_raw() {
-            return Err(RecoverError::Owner { path: path.to_owned(), owner });
+            return Err(RecoverError::Owner {
+                path: path.to_owned(),
+                owner,
+            });
         }
         let lock = DirLock::acquire(path)?;
         let (mut root, disk) = (FileDisk::open(path)?, FileDisk::open(&path.join(LOG_DIR))?);
@@ -84,7 +87,13 @@ impl SurvivingServer {
         let identity = finish(identity, &mut root, &disk)?;
         let log = read_log(&disk, &WalOptions::default())?.ok_or(RecoveryError::NoCluster)?;
         let data = Survivor::load(&disk, log, identity.raft_id())?;
-        Ok(SurvivingServer { identity, data, root, disk, _lock: lock })
+        Ok(SurvivingServer {
+            identity,
+            data,
+            root,
+            disk,
+            _lock: lock,
+        })
     }
 
     /// Makes this server the only member of its cluster, so that it leads when it starts.
@@ -96,7 +105,8 @@ impl SurvivingServer {
         let incarnation = random_uuid();
         self.identity.recovered = Some(incarnation);
         self.identity.save(&mut self.root)?;
-        self.data.recover(&mut self.disk, raft_id(incarnation), random_uuid())?;
+        self.data
+            .recover(&mut self.disk, raft_id(incarnation), random_uuid())?;
         finish(self.identity, &mut self.root, &self.disk)?;
         Ok(())
     }
@@ -111,7 +121,9 @@ pub(super) fn finish(
     root: &mut FileDisk,
     disk: &FileDisk,
 ) -> Result<Identity, RecoverError> {
-    let Some(incarnation) = identity.recovered.take() else { return Ok(identity) };
+    let Some(incarnation) = identity.recovered.take() else {
+        return Ok(identity);
+    };
     let log = read_log(disk, &WalOptions::default())?;
     if log.and_then(|log| boot::writer(&log)) == Some(raft_id(incarnation)) {
         identity.incarnation = incarnation;

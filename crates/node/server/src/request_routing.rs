@@ -31,7 +31,9 @@ pub(super) fn write(
     sender: WriteSender,
 ) -> impl Future<Output = Result<Outcome, ClusterError>> {
     match writes::needs_route(server, &command, &write.caller) {
-        true => Either::Left(Box::pin(writes::write(server, command, write, origin, sender))),
+        true => Either::Left(Box::pin(writes::write(
+            server, command, write, origin, sender,
+        ))),
         false => Either::Right(server.write_here(command, write, origin)),
     }
 }
@@ -45,7 +47,15 @@ async fn ask_owner(
     if token_lookup::concerns(server, &query, &read.caller)
         && let Some(primary) = Box::pin(token_lookup::prepare(server, &query, &read)).await?
     {
-        return primary.ask(query, Read { source: Source::Agent, ..read }).await;
+        return primary
+            .ask(
+                query,
+                Read {
+                    source: Source::Agent,
+                    ..read
+                },
+            )
+            .await;
     }
     server.ask_here(query, read).await
 }
@@ -61,7 +71,9 @@ impl Cluster for Server {
             let transaction_began = matches!(query, Query::Txn(_)).then(|| self.shared.now());
             let answer = self.count(ask_owner(self, query, read)).await;
             if let Some(began) = transaction_began {
-                self.metrics.txn_read.record_time(self.shared.now().saturating_sub(began));
+                self.metrics
+                    .txn_read
+                    .record_time(self.shared.now().saturating_sub(began));
             }
             answer
         })
@@ -88,7 +100,10 @@ impl Cluster for Server {
     fn login(&self, login: Login) -> PendingResult<'_, LoginOutcome> {
         Box::pin(async {
             let authenticator = self.shared.authenticator.get();
-            authenticator.ok_or(ClusterError::UnknownRequest)?.login(self, login).await
+            authenticator
+                .ok_or(ClusterError::UnknownRequest)?
+                .login(self, login)
+                .await
         })
     }
 
@@ -106,7 +121,10 @@ impl Cluster for Server {
 
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
         let rights = |view: Arc<View>| {
-            let rights = self.shared.acl().rights(&view, caller, || self.shared.wall_ms());
+            let rights = self
+                .shared
+                .acl()
+                .rights(&view, caller, || self.shared.wall_ms());
             Some((view, rights.ok()?))
         };
         match current_view(&*self.shared).and_then(rights) {

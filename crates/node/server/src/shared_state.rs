@@ -83,11 +83,17 @@ impl Shared {
 
     /// Sets the reason why there is no leader.
     pub fn set_no_leader(&self, cause: Option<NoLeaderCause>) {
-        *self.no_leader.lock().unwrap_or_else(PoisonError::into_inner) = cause;
+        *self
+            .no_leader
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = cause;
     }
 
     pub fn no_leader(&self) -> Option<String> {
-        let cause = self.no_leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let cause = self
+            .no_leader
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         cause.as_ref().map(ToString::to_string)
     }
 
@@ -101,7 +107,8 @@ impl Shared {
 
     /// Sets the role and returns the previous one.
     pub fn set_role(&self, role: Role) -> Role {
-        self.disk.send_if_modified(|disk| std::mem::replace(disk, role.disk) != role.disk);
+        self.disk
+            .send_if_modified(|disk| std::mem::replace(disk, role.disk) != role.disk);
         // The role changes with each write, and seldom has anyone waiting for it.
         let mut before = role;
         self.role.send_if_modified(|current| {

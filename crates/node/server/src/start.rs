@@ -150,7 +150,10 @@ impl ServerControl {
     /// Waits until the server has failed.
     pub async fn failed(&mut self) -> ServerFailure {
         let ended = (&mut self.ended).await;
-        ended.unwrap_or(Ok(())).err().unwrap_or(ServerFailure::Thread(REPLICA_THREAD))
+        ended
+            .unwrap_or(Ok(()))
+            .err()
+            .unwrap_or(ServerFailure::Thread(REPLICA_THREAD))
     }
 
     /// Stops the server, and waits until all data is written.
@@ -159,7 +162,9 @@ impl ServerControl {
     /// If the server had already failed.
     pub async fn stop(self) -> Result<(), ServerFailure> {
         self.jobs.send(ReplicaJob::Stop);
-        self.ended.await.unwrap_or(Err(ServerFailure::Thread(REPLICA_THREAD)))
+        self.ended
+            .await
+            .unwrap_or(Err(ServerFailure::Thread(REPLICA_THREAD)))
     }
 }
 
@@ -195,10 +200,17 @@ pub fn start(
             let replica = boot::boot(&disk, recovered, replica_config, clock.now())?;
             let thread = DiskThread::new(LogWriter::new(wal), disk.clone(), sender.clone(), clock);
             let handle = (disk, thread.own_jobs.clone());
-            (replica, Some(handle), Some(spawn_thread(DISK, move || thread.run())?))
+            (
+                replica,
+                Some(handle),
+                Some(spawn_thread(DISK, move || thread.run())?),
+            )
         }
     };
-    metrics.raft.restore_duration.set(clock.now().as_secs_f64() * 1e3);
+    metrics
+        .raft
+        .restore_duration
+        .set(clock.now().as_secs_f64() * 1e3);
     let shared = Arc::new(Shared::new(
         replica.view().clone(),
         clock,
@@ -209,9 +221,15 @@ pub fn start(
     let notifier = start_notifier(shared.clone())?;
     let registry = &config.metrics;
     let (agents, accepted) = mpsc::channel(AGENTS_WAITING_MAX);
-    let files = disk.as_ref().map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
+    let files = disk
+        .as_ref()
+        .map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
     let (datacenter, state) = (config.rpc.datacenter.clone(), shared.clone());
-    config.rpc.access.state.get_or_init(|| Box::new(move || state.view()));
+    config
+        .rpc
+        .access
+        .state
+        .get_or_init(|| Box::new(move || state.view()));
     let driver = Driver {
         connections: Connections::start(id, config.rpc, sender.clone(), agents, registry, files)?,
         replica,
@@ -234,8 +252,16 @@ pub fn start(
         }
         let _ = end.send(result);
     })?;
-    let ServerConfig { rpc_address, calls, .. } = config;
-    let profile = Arc::new(Profile { datacenter, rpc_address, raft_id: id, process, calls });
+    let ServerConfig {
+        rpc_address, calls, ..
+    } = config;
+    let profile = Arc::new(Profile {
+        datacenter,
+        rpc_address,
+        raft_id: id,
+        process,
+        calls,
+    });
     let server = Server {
         shared,
         jobs: sender.clone(),
@@ -246,7 +272,14 @@ pub fn start(
     };
     register_gauges(&server, &config.metrics);
     let agents = Some(ClientConnections(accepted));
-    Ok((server, ServerControl { jobs: sender, ended, agents }))
+    Ok((
+        server,
+        ServerControl {
+            jobs: sender,
+            ended,
+            agents,
+        },
+    ))
 }
 
 /// Registers the gauges that are computed on each read of the metrics.
@@ -255,7 +288,13 @@ fn register_gauges(server: &Server, registry: &Registry) {
     registry.compute(move |gauges| {
         let status = server.status();
         let leads = if status.is_leader { 1.0 } else { 0.0 };
-        let mut put = |name, value| gauges.push(ComputedGauge { name, labels: Vec::new(), value });
+        let mut put = |name, value| {
+            gauges.push(ComputedGauge {
+                name,
+                labels: Vec::new(),
+                value,
+            })
+        };
         put("rpc.queries_blocking", count_as_f64(server.waiting()));
         put("server.isLeader", leads);
         put("raft.applied_index", count_as_f64(status.applied));
@@ -316,9 +355,15 @@ fn own_replica_config(config: &ServerConfig, log: Option<&FileDisk>) -> ReplicaC
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
         is_temporary: log.is_none(),
-        was_down_long: log.and_then(|log| log.root().parent()).is_some_and(was_down_long),
+        was_down_long: log
+            .and_then(|log| log.root().parent())
+            .is_some_and(was_down_long),
         // Only a server that can meet no other elects itself at once.
-        voters: if config.bootstrap_expect == 1 && !config.joins { vec![id] } else { Vec::new() },
+        voters: if config.bootstrap_expect == 1 && !config.joins {
+            vec![id]
+        } else {
+            Vec::new()
+        },
         ..replica_config(id)
     }
 }
@@ -326,8 +371,13 @@ fn own_replica_config(config: &ServerConfig, log: Option<&FileDisk>) -> ReplicaC
 /// Judges by the heartbeat of the agent that last used this data directory. An earlier version has
 /// left none, and a power failure may have damaged it.
 fn was_down_long(data_dir: &Path) -> bool {
-    let Ok(bytes) = std::fs::read(data_dir.join(HEARTBEAT_FILE)) else { return false };
-    let now = Heartbeat { unix_time: unix_time(), uptime: since_boot() };
+    let Ok(bytes) = std::fs::read(data_dir.join(HEARTBEAT_FILE)) else {
+        return false;
+    };
+    let now = Heartbeat {
+        unix_time: unix_time(),
+        uptime: since_boot(),
+    };
     Heartbeat::decode(&bytes).is_none_or(|last| Downtime::between(last, now) != Downtime::Brief)
 }
 
@@ -345,7 +395,12 @@ fn replica_config(id: u64) -> ReplicaConfig {
 
 fn check_end(log: &RecoveredLog, identity: &Identity) -> Result<(), ServerError> {
     let of_snapshot = log.snapshot.as_ref().map(|(meta, _)| meta.index);
-    let last = log.entries.last().map(|entry| entry.index).max(of_snapshot).unwrap_or(0);
+    let last = log
+        .entries
+        .last()
+        .map(|entry| entry.index)
+        .max(of_snapshot)
+        .unwrap_or(0);
     let mark = identity.log_mark.filter(|mark| last < *mark);
     mark.map_or(Ok(()), |mark| Err(ServerError::OlderLog { last, mark }))
 }
@@ -365,7 +420,10 @@ pub(super) fn recover_identity<D: Disk + Clone>(
     let replica = boot::boot(disk, recovered, replica_config(raft_id), clock.now())?;
     let row = replica.view().catalog().node(node);
     let node_id = row.and_then(|row| uuid::Uuid::try_parse(&row.id).ok());
-    let boot_count = replica.view().server(raft_id).map_or(0, |row| row.boot_count);
+    let boot_count = replica
+        .view()
+        .server(raft_id)
+        .map_or(0, |row| row.boot_count);
     let mut identity = Identity::of_raft_id(raft_id, node_id);
     identity.boot_count = boot_count;
     Ok(identity)

@@ -38,7 +38,9 @@ impl Account {
 fn listed_id(list: &str, name: &str) -> Option<u32> {
     list.lines().find_map(|line| {
         let mut fields = line.split(':');
-        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
+        (fields.next() == Some(name))
+            .then(|| fields.nth(1)?.parse().ok())
+            .flatten()
     })
 }
 
@@ -76,7 +78,13 @@ mod portable {
         // `entry`, which is then filled in.
         unsafe {
             let (start, len) = (strings.as_mut_ptr(), strings.len());
-            lookup(name.as_ptr(), entry.as_mut_ptr(), start, len, &raw mut found);
+            lookup(
+                name.as_ptr(),
+                entry.as_mut_ptr(),
+                start,
+                len,
+                &raw mut found,
+            );
             found.as_ref().map(id_of)
         }
     }
@@ -96,10 +104,17 @@ mod tests {
 
     #[test]
     fn the_library_agrees_with_the_files() {
-        for (account, file) in [(Account::User, "/etc/passwd"), (Account::Group, "/etc/group")] {
+        for (account, file) in [
+            (Account::User, "/etc/passwd"),
+            (Account::Group, "/etc/group"),
+        ] {
             let list = std::fs::read_to_string(file).unwrap();
             for name in ["root", "daemon", "no-such-name", "a\0b"] {
-                assert_eq!(portable::id(account, name), listed_id(&list, name), "{name}");
+                assert_eq!(
+                    portable::id(account, name),
+                    listed_id(&list, name),
+                    "{name}"
+                );
                 assert_eq!(account.id(name), listed_id(&list, name), "{name}");
             }
             assert_eq!(account.id("4711"), Some(4711));

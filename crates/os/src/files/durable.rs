@@ -77,7 +77,10 @@ mod tests {
             assert_eq!(Errno::from_io_error(&error), Some(errno));
         }
         for errno in [Errno::NOTSUP, Errno::NOTTY] {
-            assert_eq!(or_write_out(Err(errno.into()), &file).is_ok(), cfg!(not(linux_forms)));
+            assert_eq!(
+                or_write_out(Err(errno.into()), &file).is_ok(),
+                cfg!(not(linux_forms))
+            );
         }
     }
 }

@@ -26,7 +26,9 @@ pub use self::{
 ///
 /// Source: the manual pages fd(4) of macOS and proc(5) of Linux.
 pub fn is_descriptor_path(path: &Path) -> bool {
-    ["/dev/fd", "/dev/stdin", "/proc/self/fd"].iter().any(|prefix| path.starts_with(prefix))
+    ["/dev/fd", "/dev/stdin", "/proc/self/fd"]
+        .iter()
+        .any(|prefix| path.starts_with(prefix))
 }
 
 /// Reads a file of the system as text. Such files contain names in any encoding, and one name that

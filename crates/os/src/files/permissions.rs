@@ -24,10 +24,17 @@ impl Inheritance {
     /// the group on.
     pub fn below(parent: &Metadata) -> Inheritance {
         if cfg!(not(target_os = "linux")) {
-            return Inheritance { group: parent.gid(), mode: 0 };
+            return Inheritance {
+                group: parent.gid(),
+                mode: 0,
+            };
         }
         let mode = parent.mode() & SET_GROUP_ID;
-        let group = if mode == 0 { rustix::process::getegid().as_raw() } else { parent.gid() };
+        let group = if mode == 0 {
+            rustix::process::getegid().as_raw()
+        } else {
+            parent.gid()
+        };
         Inheritance { group, mode }
     }
 }
@@ -54,7 +61,12 @@ pub fn copy_access_list(from: &File, to: &File) -> io::Result<()> {
 
     let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
     let [acl, _label] = ATTRIBUTES.map(|name| match fgetxattr(from, name, value.as_mut_slice()) {
-        Ok(len) => fsetxattr(to, name, value.get(..len).unwrap_or_default(), XattrFlags::empty()),
+        Ok(len) => fsetxattr(
+            to,
+            name,
+            value.get(..len).unwrap_or_default(),
+            XattrFlags::empty(),
+        ),
         // The new file may have inherited one.
         Err(_) => fremovexattr(to, name).or(Ok(())),
     });
@@ -67,7 +79,10 @@ pub fn copy_access_list(from: &File, to: &File) -> io::Result<()> {
 /// # Errors
 /// If the new file cannot get the access control list.
 #[cfg(target_os = "macos")]
-#[expect(unsafe_code, reason = "macOS offers access control lists only through its C library")]
+#[expect(
+    unsafe_code,
+    reason = "macOS offers access control lists only through its C library"
+)]
 pub fn copy_access_list(from: &File, to: &File) -> io::Result<()> {
     use std::os::fd::AsRawFd as _;
 
@@ -78,7 +93,11 @@ pub fn copy_access_list(from: &File, to: &File) -> io::Result<()> {
     }
     let error = io::Error::last_os_error();
     // Not every file system has such lists.
-    if error.raw_os_error() == Some(libc::ENOTSUP) { Ok(()) } else { Err(error) }
+    if error.raw_os_error() == Some(libc::ENOTSUP) {
+        Ok(())
+    } else {
+        Err(error)
+    }
 }
 
 #[cfg(test)]
@@ -97,7 +116,10 @@ mod tests {
             let new = parent.path().join("new").metadata().unwrap();
             assert_eq!(
                 Inheritance::below(&parent.path().metadata().unwrap()),
-                Inheritance { group: new.gid(), mode: new.mode() & SET_GROUP_ID }
+                Inheritance {
+                    group: new.gid(),
+                    mode: new.mode() & SET_GROUP_ID
+                }
             );
         }
     }

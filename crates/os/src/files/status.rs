@@ -26,12 +26,20 @@ pub fn statuses(path: &Path, file: &File) -> [io::Result<FileStatus>; 2] {
             && let Ok(opened) = statx(file, "", AtFlags::EMPTY_PATH, wanted)
         {
             return [there, opened].map(|found: Statx| {
-                let id = (makedev(found.stx_dev_major, found.stx_dev_minor), found.stx_ino);
-                Ok(FileStatus { id, len: found.stx_size })
+                let id = (
+                    makedev(found.stx_dev_major, found.stx_dev_minor),
+                    found.stx_ino,
+                );
+                Ok(FileStatus {
+                    id,
+                    len: found.stx_size,
+                })
             });
         }
     }
-    let status =
-        |found: fs::Metadata| FileStatus { id: (found.dev(), found.ino()), len: found.len() };
+    let status = |found: fs::Metadata| FileStatus {
+        id: (found.dev(), found.ino()),
+        len: found.len(),
+    };
     [fs::metadata(path).map(status), file.metadata().map(status)]
 }

@@ -22,23 +22,37 @@ pub fn bytes() -> usize {
 fn read_bytes() -> usize {
     let limits = [form::memory_bytes(), form::group_bytes_max(), of_process()];
     let lowest = limits.into_iter().flatten().min();
-    lowest.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
+    lowest
+        .and_then(|bytes| bytes.try_into().ok())
+        .unwrap_or(usize::MAX)
 }
 
 /// What a thread takes of that. The limits of a process count the unused part of its stack too.
 pub fn thread_bytes() -> usize {
-    if of_process().is_some() { 2304 << 10 } else { 256 << 10 }
+    if of_process().is_some() {
+        2304 << 10
+    } else {
+        256 << 10
+    }
 }
 
 fn of_process() -> Option<u64> {
-    [Resource::As, Resource::Data].into_iter().filter_map(|kind| getrlimit(kind).current).min()
+    [Resource::As, Resource::Data]
+        .into_iter()
+        .filter_map(|kind| getrlimit(kind).current)
+        .min()
 }
 
 /// Keeps the allocator from reserving all of a limited address space while it is still unused. To
 /// be called before any thread starts.
 pub fn limit_arenas() {
     if let Some(limit) = getrlimit(Resource::As).current {
-        set_arenas_max((limit / BYTES_PER_ARENA).clamp(1, 1024).try_into().unwrap_or(1));
+        set_arenas_max(
+            (limit / BYTES_PER_ARENA)
+                .clamp(1, 1024)
+                .try_into()
+                .unwrap_or(1),
+        );
     }
 }
 

@@ -35,7 +35,10 @@ impl CpuTimes {
                 user: share(now.user, before.user),
                 system: share(now.system, before.system),
                 idle: share(now.idle, before.idle),
-                iowait: now.iowait.zip(before.iowait).map(|(now, before)| share(now, before)),
+                iowait: now
+                    .iowait
+                    .zip(before.iowait)
+                    .map(|(now, before)| share(now, before)),
             };
             Some((name, shares))
         };
@@ -49,17 +52,47 @@ mod tests {
 
     #[test]
     fn cpu_shares_cover_the_time_between_two_samples() {
-        let first = Ticks { user: 10, system: 10, idle: 70, iowait: Some(10), all: 100 };
-        let second = Ticks { user: 30, system: 20, idle: 130, iowait: Some(20), all: 200 };
-        let third = Ticks { user: 130, iowait: None, all: 300, ..second };
+        let first = Ticks {
+            user: 10,
+            system: 10,
+            idle: 70,
+            iowait: Some(10),
+            all: 100,
+        };
+        let second = Ticks {
+            user: 30,
+            system: 20,
+            idle: 130,
+            iowait: Some(20),
+            all: 200,
+        };
+        let third = Ticks {
+            user: 130,
+            iowait: None,
+            all: 300,
+            ..second
+        };
         let mut times = CpuTimes::default();
         let mut shares = |ticks| {
-            times.shares([("cpu0".to_owned(), ticks)].into()).pop().map(|(_, shares)| shares)
+            times
+                .shares([("cpu0".to_owned(), ticks)].into())
+                .pop()
+                .map(|(_, shares)| shares)
         };
         assert_eq!(shares(first), None);
-        let expected = CpuShares { user: 20.0, system: 10.0, idle: 60.0, iowait: Some(10.0) };
+        let expected = CpuShares {
+            user: 20.0,
+            system: 10.0,
+            idle: 60.0,
+            iowait: Some(10.0),
+        };
         assert_eq!(shares(second), Some(expected));
-        let expected = CpuShares { user: 100.0, system: 0.0, idle: 0.0, iowait: None };
+        let expected = CpuShares {
+            user: 100.0,
+            system: 0.0,
+            idle: 0.0,
+            iowait: None,
+        };
         assert_eq!(shares(third), Some(expected));
         assert_eq!(shares(first), None, "a counter has overflowed");
     }

@@ -9,7 +9,10 @@ mod form;
 #[cfg(linux_forms)]
 mod linux;
 #[cfg(any(test, not(linux_forms)))]
-#[cfg_attr(linux_forms, expect(dead_code, unused_imports, reason = "tests compare some of it"))]
+#[cfg_attr(
+    linux_forms,
+    expect(dead_code, unused_imports, reason = "tests compare some of it")
+)]
 mod portable;
 pub mod process;
 mod readings;
@@ -128,8 +131,14 @@ mod tests {
     #[test]
     fn this_process_uses_something() {
         let process = process();
-        assert!(process.cpu_s.is_some() && process.fds > Some(2.0), "{process:?}");
-        assert!(process.fds_max.is_none() || process.fds_max >= process.fds, "{process:?}");
+        assert!(
+            process.cpu_s.is_some() && process.fds > Some(2.0),
+            "{process:?}"
+        );
+        assert!(
+            process.fds_max.is_none() || process.fds_max >= process.fds,
+            "{process:?}"
+        );
         if cfg!(any(linux_forms, target_os = "macos")) {
             assert!(process.resident_bytes > Some(0.0) && process.start_unix_s > Some(1e9));
         }

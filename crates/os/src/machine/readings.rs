@@ -17,7 +17,11 @@ pub(super) fn read(path: &str) -> String {
 
 /// 0 if the whole is 0.
 pub(super) fn percent(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { count_as_f64(part) * 100.0 / count_as_f64(whole) }
+    if whole == 0 {
+        0.0
+    } else {
+        count_as_f64(part) * 100.0 / count_as_f64(whole)
+    }
 }
 
 /// A count as a float, rounded above 2^53.

@@ -46,7 +46,11 @@ struct Release {
 impl Release {
     fn read() -> Release {
         match form::product_version() {
-            Some(version) => Release { id: OS_NAME.into(), family: OS_NAME.into(), version },
+            Some(version) => Release {
+                id: OS_NAME.into(),
+                family: OS_NAME.into(),
+                version,
+            },
             None => Release::parse(&read("/etc/os-release")),
         }
     }
@@ -54,17 +58,33 @@ impl Release {
     /// From os-release(5): names and values, perhaps in quotes.
     fn parse(text: &str) -> Release {
         let value = |name: &str| {
-            let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-            line.unwrap_or_default().trim_matches(['"', '\'']).to_owned()
+            let line = text
+                .lines()
+                .find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+            line.unwrap_or_default()
+                .trim_matches(['"', '\''])
+                .to_owned()
         };
         let (id, like) = (value("ID"), value("ID_LIKE"));
-        let family = like.split(' ').next().filter(|first| !first.is_empty()).unwrap_or(&id);
-        Release { family: family.to_owned(), version: value("VERSION_ID"), id }
+        let family = like
+            .split(' ')
+            .next()
+            .filter(|first| !first.is_empty())
+            .unwrap_or(&id);
+        Release {
+            family: family.to_owned(),
+            version: value("VERSION_ID"),
+            id,
+        }
     }
 }
 
 /// As Go names the system, which clients of the API expect.
-const OS_NAME: &str = if cfg!(target_os = "macos") { "darwin" } else { std::env::consts::OS };
+const OS_NAME: &str = if cfg!(target_os = "macos") {
+    "darwin"
+} else {
+    std::env::consts::OS
+};
 
 #[cfg(test)]
 mod tests {
@@ -78,7 +98,11 @@ mod tests {
             Release::parse("NAME=\"Ubuntu\"\nID=ubuntu\nID_LIKE=debian\nVERSION_ID='24.04'\n");
         assert_eq!(
             release,
-            Release { id: "ubuntu".into(), family: "debian".into(), version: "24.04".into() }
+            Release {
+                id: "ubuntu".into(),
+                family: "debian".into(),
+                version: "24.04".into()
+            }
         );
         assert_eq!(Release::parse("ID=debian\n").family, "debian");
     }

@@ -34,7 +34,11 @@ pub fn listen_in_one_family(address: SocketAddr) -> io::Result<TcpListener> {
 /// # Errors
 /// As [`listen`], or if the name has no address.
 pub fn listen_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
-    if cfg!(linux_forms) { TcpListener::bind(name) } else { listen_alone_at(name) }
+    if cfg!(linux_forms) {
+        TcpListener::bind(name)
+    } else {
+        listen_alone_at(name)
+    }
 }
 
 fn listen_alone_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
@@ -69,7 +73,9 @@ pub fn listen_with_udp(address: SocketAddr) -> io::Result<(TcpListener, UdpSocke
 /// If the system refuses every size.
 pub fn set_receive_buffer(socket: &UdpSocket, bytes: usize) -> io::Result<()> {
     // Linux lowers a size that is too large, and macOS may refuse it.
-    halve_until_accepted(bytes, |bytes| SockRef::from(socket).set_recv_buffer_size(bytes))
+    halve_until_accepted(bytes, |bytes| {
+        SockRef::from(socket).set_recv_buffer_size(bytes)
+    })
 }
 
 fn halve_until_accepted(bytes: usize, set: impl Fn(usize) -> io::Result<()>) -> io::Result<()> {
@@ -156,8 +162,11 @@ fn bound(address: SocketAddr, kind: Type, families: Families) -> io::Result<Sock
     if cfg!(linux_forms) {
         return bind(is_tcp);
     }
-    let bound =
-        if is_tcp { bind_alone(bind, || is_served(address, families)) } else { bind(false) };
+    let bound = if is_tcp {
+        bind_alone(bind, || is_served(address, families))
+    } else {
+        bind(false)
+    };
     bound.map_err(|error| with_alias_hint(address.ip(), error))
 }
 
@@ -191,7 +200,9 @@ fn is_served(address: SocketAddr, families: Families) -> bool {
         ip.is_ipv6() == address.is_ipv6() || address.is_ipv6() && families == Families::Both
     };
     let own_ips = interfaces::read().into_iter().map(|entry| entry.address);
-    own_ips.filter(is_covered).any(|ip| accepts((ip, address.port()).into()))
+    own_ips
+        .filter(is_covered)
+        .any(|ip| accepts((ip, address.port()).into()))
 }
 
 /// Of 127.0.0.0/8, macOS has only 127.0.0.1.
@@ -238,16 +249,22 @@ mod tests {
     fn the_wildcard_serves_both_families_and_names_each_peer_in_its_own() {
         let wildcard = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let listener = listen(wildcard).unwrap();
-        let packets =
-            with_both_families(wildcard, |address| bound(address, Type::DGRAM, Families::Both));
+        let packets = with_both_families(wildcard, |address| {
+            bound(address, Type::DGRAM, Families::Both)
+        });
         let packets = UdpSocket::from(packets.unwrap());
         let port = listener.local_addr().unwrap().port();
         let ipv6 = has_ipv6().then_some(IpAddr::from(Ipv6Addr::LOCALHOST));
         for ip in ipv6.into_iter().chain([Ipv4Addr::LOCALHOST.into()]) {
             let client = TcpStream::connect((ip, port)).unwrap();
-            assert_eq!(canonical(listener.accept().unwrap().1), client.local_addr().unwrap());
+            assert_eq!(
+                canonical(listener.accept().unwrap().1),
+                client.local_addr().unwrap()
+            );
             let sender = UdpSocket::bind((ip, 0)).unwrap();
-            sender.send_to(b"x", (ip, packets.local_addr().unwrap().port())).unwrap();
+            sender
+                .send_to(b"x", (ip, packets.local_addr().unwrap().port()))
+                .unwrap();
             let (_, from) = packets.recv_from(&mut [0]).unwrap();
             assert_eq!(canonical(from), sender.local_addr().unwrap());
         }
@@ -259,7 +276,10 @@ mod tests {
             let listener = listen_at((first, 0)).unwrap();
             let port = listener.local_addr().unwrap().port();
             let address = SocketAddr::new(second.parse().unwrap(), port);
-            assert_eq!(listen_at(address).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+            assert_eq!(
+                listen_at(address).unwrap_err().kind(),
+                io::ErrorKind::AddrInUse
+            );
 
             let as_on_macos = |may_reuse| match may_reuse {
                 true => Socket::new(Domain::IPV4, Type::STREAM, None),
@@ -274,7 +294,9 @@ mod tests {
     fn old_connections_do_not_block_a_restart() {
         let open = |address| {
             let bind = |may_reuse| bind(address, Type::STREAM, Families::Both, may_reuse);
-            bind_alone(bind, || is_served(address, Families::Both)).and_then(listening).unwrap()
+            bind_alone(bind, || is_served(address, Families::Both))
+                .and_then(listening)
+                .unwrap()
         };
         let listener = open((Ipv4Addr::LOCALHOST, 0).into());
         let address = listener.local_addr().unwrap();
@@ -313,8 +335,13 @@ mod tests {
         let longest = "x".repeat(UNIX_PATH_BYTES_MAX);
         check_unix_path(Path::new(&longest)).unwrap();
         std::os::unix::net::SocketAddr::from_pathname(&longest).unwrap();
-        let why = check_unix_path(Path::new(&format!("{longest}x"))).unwrap_err().to_string();
-        assert!(why.contains(&format!("allows {UNIX_PATH_BYTES_MAX} for a socket")), "{why}");
+        let why = check_unix_path(Path::new(&format!("{longest}x")))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            why.contains(&format!("allows {UNIX_PATH_BYTES_MAX} for a socket")),
+            "{why}"
+        );
     }
 
     #[test]
@@ -323,20 +350,31 @@ mod tests {
         let open_if = |ipv4: Result<(), io::ErrorKind>, ipv6: Result<(), io::ErrorKind>| {
             let open = |address: SocketAddr| {
                 let result = if address.is_ipv4() { ipv4 } else { ipv6 };
-                result.map(|()| address.to_string()).map_err(io::Error::from)
+                result
+                    .map(|()| address.to_string())
+                    .map_err(io::Error::from)
             };
             with_both_families(wildcard, open).map_err(|error| error.kind())
         };
         let in_use = io::ErrorKind::AddrInUse;
         assert_eq!(open_if(Ok(()), Ok(())).unwrap(), "[::]:8500");
         assert_eq!(open_if(Ok(()), Err(in_use)).unwrap(), "0.0.0.0:8500");
-        assert_eq!(open_if(Ok(()), Err(io::ErrorKind::Unsupported)).unwrap(), "0.0.0.0:8500");
+        assert_eq!(
+            open_if(Ok(()), Err(io::ErrorKind::Unsupported)).unwrap(),
+            "0.0.0.0:8500"
+        );
         assert_eq!(open_if(Err(in_use), Ok(())), Err(in_use));
     }
 
     #[test]
     fn a_name_with_both_families_listens_on_ipv4() {
         let both: [SocketAddr; 2] = ["[::1]:0", "127.0.0.1:0"].map(|text| text.parse().unwrap());
-        assert!(listen_alone_at(both.as_slice()).unwrap().local_addr().unwrap().is_ipv4());
+        assert!(
+            listen_alone_at(both.as_slice())
+                .unwrap()
+                .local_addr()
+                .unwrap()
+                .is_ipv4()
+        );
     }
 }

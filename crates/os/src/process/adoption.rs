@@ -35,15 +35,21 @@ impl Adoption {
             let _ = rustix::process::set_child_subreaper(Some(getpid()));
         }
         let adopter = getpid().as_raw_pid();
-        let children =
-            process_table::all().into_iter().filter(|(_, entry)| entry.parent == adopter);
-        Adoption { adopter, bystanders: children.map(|(id, _)| id).collect() }
+        let children = process_table::all()
+            .into_iter()
+            .filter(|(_, entry)| entry.parent == adopter);
+        Adoption {
+            adopter,
+            bystanders: children.map(|(id, _)| id).collect(),
+        }
     }
 
     /// Reaps the adopted processes as they end, so that no zombies pile up. The caller waits for
     /// `program` and the bystanders itself.
     pub async fn reap_orphans(&self, program: i32) -> Infallible {
-        let Ok(mut exits) = signal(SignalKind::child()) else { return pending().await };
+        let Ok(mut exits) = signal(SignalKind::child()) else {
+            return pending().await;
+        };
         loop {
             let mut ids = process_table::ids();
             ids.retain(|id| *id != program && !self.bystanders.contains(id));
@@ -58,8 +64,12 @@ impl Adoption {
 
     /// True if a process belongs to the program. The adopter's own group never does.
     pub(super) fn includes(&self, table: &Table, id: i32) -> bool {
-        let Some(adopter) = table.get(&self.adopter) else { return false };
-        let Some(entry) = table.get(&id) else { return false };
+        let Some(adopter) = table.get(&self.adopter) else {
+            return false;
+        };
+        let Some(entry) = table.get(&id) else {
+            return false;
+        };
         if entry.group == adopter.group {
             return false;
         }

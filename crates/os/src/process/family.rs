@@ -46,7 +46,10 @@ impl Processes {
     /// # Errors
     /// If the program cannot start.
     pub fn spawn(command: &mut Command, reads_terminal: bool) -> io::Result<(Child, Processes)> {
-        let of = |members| Processes { members, has_sent_interrupt: AtomicBool::new(false) };
+        let of = |members| Processes {
+            members,
+            has_sent_interrupt: AtomicBool::new(false),
+        };
         #[cfg(linux_forms)]
         if reads_terminal && process_table::is_readable() {
             rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
@@ -67,7 +70,10 @@ impl Processes {
     /// a runtime.
     pub fn of_group(group: Pid) -> Processes {
         let members = Members::Groups(FollowedGroups::new(group), None);
-        Processes { members, has_sent_interrupt: AtomicBool::new(false) }
+        Processes {
+            members,
+            has_sent_interrupt: AtomicBool::new(false),
+        }
     }
 
     /// From now on, the workers that have detached themselves also get signals and are waited for.
@@ -93,7 +99,8 @@ impl Processes {
 
     /// Sends a signal to all, or to the parents that can pass it on. Some may have ended already.
     pub fn send(&self, signal: Signal) {
-        self.has_sent_interrupt.fetch_or(KEYBOARD_SIGNALS.contains(&signal), Ordering::Relaxed);
+        self.has_sent_interrupt
+            .fetch_or(KEYBOARD_SIGNALS.contains(&signal), Ordering::Relaxed);
         match &self.members {
             Members::Groups(groups, _) => groups.send(signal),
             #[cfg(linux_forms)]
@@ -152,7 +159,9 @@ impl Processes {
 }
 
 fn keyboard_signal(number: i32) -> Option<Signal> {
-    KEYBOARD_SIGNALS.into_iter().find(|signal| signal.as_raw() == number)
+    KEYBOARD_SIGNALS
+        .into_iter()
+        .find(|signal| signal.as_raw() == number)
 }
 
 #[cfg(test)]
@@ -167,13 +176,18 @@ mod tests {
     #[tokio::test]
     async fn a_child_that_outlives_the_program_is_waited_for_and_gets_signals() {
         let mut command = Command::new("sh");
-        command.args(["-c", "sleep 60 & exit 130"]).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .args(["-c", "sleep 60 & exit 130"])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         let (mut child, processes) = Processes::spawn(&mut command, false).unwrap();
         let group = Pid::from_raw(child.id().unwrap().cast_signed()).unwrap();
         let status = child.wait().await.unwrap();
         assert!(!processes.was_interrupted(status), "it has no terminal");
         assert!(processes.poll() && group_exists(group));
         processes.send(Signal::KILL);
-        timeout(Duration::from_secs(10), processes.ended()).await.unwrap();
+        timeout(Duration::from_secs(10), processes.ended())
+            .await
+            .unwrap();
     }
 }

@@ -19,7 +19,9 @@ pub(super) struct FollowedGroups(Arc<Mutex<Groups>>);
 
 impl FollowedGroups {
     pub fn new(first: Pid) -> FollowedGroups {
-        FollowedGroups(Arc::new(Groups::new(getpid().as_raw_pid(), first.as_raw_pid()).into()))
+        FollowedGroups(Arc::new(
+            Groups::new(getpid().as_raw_pid(), first.as_raw_pid()).into(),
+        ))
     }
 
     pub fn include_detached(&self, adoption: &Adoption) {
@@ -71,7 +73,10 @@ impl FollowedGroups {
 
 /// Hours may pass between two signals, and a stranger could get the id of a group meanwhile.
 async fn forget_ended(groups: Weak<Mutex<Groups>>) {
-    while groups.upgrade().is_some_and(|groups| existing(&groups).has_others()) {
+    while groups
+        .upgrade()
+        .is_some_and(|groups| existing(&groups).has_others())
+    {
         sleep(POLL_INTERVAL).await;
     }
 }

@@ -30,7 +30,12 @@ impl Groups {
     pub fn new(own_id: i32, first: i32) -> Groups {
         let mut noted = BTreeMap::new();
         noted.insert(first, None);
-        Groups { own_id, first, noted, adoption: None }
+        Groups {
+            own_id,
+            first,
+            noted,
+            adoption: None,
+        }
     }
 
     pub fn include_detached(&mut self, adoption: Adoption) {
@@ -62,7 +67,9 @@ impl Groups {
 
     /// Notes the groups of all that the members of the noted groups have started.
     pub fn extend(&mut self, table: &Table) {
-        let Some(own) = table.get(&self.own_id) else { return };
+        let Some(own) = table.get(&self.own_id) else {
+            return;
+        };
         let includes_detached = self.includes_detached();
         let is_in_reach = |entry: &Entry| includes_detached || entry.session == own.session;
         for stranger in table.values().filter(|entry| !is_in_reach(entry)) {
@@ -81,7 +88,8 @@ impl Groups {
             if new.is_empty() {
                 return;
             }
-            self.noted.extend(new.into_iter().map(|group| (group, None)));
+            self.noted
+                .extend(new.into_iter().map(|group| (group, None)));
         }
     }
 
@@ -104,15 +112,26 @@ impl Groups {
     /// without waiting for them, as a shell does. Each is returned once.
     pub fn take_missed(&mut self, table: &Table) -> Vec<(i32, Signal)> {
         let with_parent = self.with_parent(table);
-        let orphans = self.noted.iter_mut().filter(|(group, _)| !with_parent.contains(group));
-        orphans.filter_map(|(group, expected)| Some((*group, expected.take()?))).collect()
+        let orphans = self
+            .noted
+            .iter_mut()
+            .filter(|(group, _)| !with_parent.contains(group));
+        orphans
+            .filter_map(|(group, expected)| Some((*group, expected.take()?)))
+            .collect()
     }
 
     fn is_of_program(&self, table: &Table, id: i32) -> bool {
-        if self.adoption.as_ref().is_some_and(|adoption| adoption.includes(table, id)) {
+        if self
+            .adoption
+            .as_ref()
+            .is_some_and(|adoption| adoption.includes(table, id))
+        {
             return true;
         }
-        let Some(entry) = table.get(&id) else { return false };
+        let Some(entry) = table.get(&id) else {
+            return false;
+        };
         let mut parents = ancestors(table, *entry).filter_map(|parent| table.get(&parent));
         parents.any(|parent| self.contains(parent.group))
     }
@@ -142,7 +161,16 @@ mod tests {
     /// Adds process 1, the user's shell, another job of it, and this process in a script's group.
     fn table(rows: &[Row]) -> Table {
         let around = [[1, 0, 1, 1], [5, 1, 5, 5], [6, 5, 6, 5], [10, 5, 9, 5]];
-        let entry = |&[id, parent, group, session]: &Row| (id, Entry { parent, group, session });
+        let entry = |&[id, parent, group, session]: &Row| {
+            (
+                id,
+                Entry {
+                    parent,
+                    group,
+                    session,
+                },
+            )
+        };
         around.iter().chain(rows).map(entry).collect()
     }
 
@@ -163,27 +191,54 @@ mod tests {
             assert_eq!(killed(&mut noted(rows), rows), expected, "{case}");
         };
         check("nested", &[PROGRAM, WORKER, [40, 30, 40, 5]], &[20, 30, 40]);
-        check("below an orphaned member", &[[21, 1, 20, 5], [30, 21, 30, 5]], &[20, 30]);
-        check("in two steps", &[PROGRAM, WORKER, [31, 1, 30, 5], [40, 31, 40, 5]], &[20, 30, 40]);
+        check(
+            "below an orphaned member",
+            &[[21, 1, 20, 5], [30, 21, 30, 5]],
+            &[20, 30],
+        );
+        check(
+            "in two steps",
+            &[PROGRAM, WORKER, [31, 1, 30, 5], [40, 31, 40, 5]],
+            &[20, 30, 40],
+        );
         check("without a leader", &[PROGRAM, [31, 20, 30, 5]], &[20, 30]);
-        check("setsid", &[PROGRAM, [30, 20, 30, 30], [40, 30, 40, 30]], &[20]);
+        check(
+            "setsid",
+            &[PROGRAM, [30, 20, 30, 30], [40, 30, 40, 30]],
+            &[20],
+        );
         check("orphaned before", &[PROGRAM, ORPHANED_WORKER], &[20]);
         check("in our group", &[PROGRAM, [30, 20, 9, 5]], &[20]);
         check("in a stranger's group", &[PROGRAM, [30, 20, 6, 5]], &[20]);
-        check("a loop of parents", &[PROGRAM, [30, 31, 30, 5], [31, 30, 30, 5]], &[20]);
+        check(
+            "a loop of parents",
+            &[PROGRAM, [30, 31, 30, 5], [31, 30, 30, 5]],
+            &[20],
+        );
     }
 
     #[test]
     fn detached_workers_belong_to_a_program_that_is_being_stopped() {
         let check = |case: &str, rows: &[Row], expected: &[i32]| {
             let mut groups = noted(rows);
-            groups.include_detached(Adoption { adopter: 10, bystanders: [11].into() });
+            groups.include_detached(Adoption {
+                adopter: 10,
+                bystanders: [11].into(),
+            });
             assert_eq!(killed(&mut groups, rows), expected, "{case}");
         };
-        check("setsid", &[PROGRAM, [30, 20, 30, 30], [40, 30, 40, 30]], &[20, 30, 40]);
+        check(
+            "setsid",
+            &[PROGRAM, [30, 20, 30, 30], [40, 30, 40, 30]],
+            &[20, 30, 40],
+        );
         check("an adopted daemon", &[PROGRAM, [31, 10, 30, 30]], &[20, 30]);
         check("an adopted worker", &[PROGRAM, [30, 10, 30, 5]], &[20, 30]);
-        check("a bystander", &[PROGRAM, [11, 10, 11, 11], [12, 11, 12, 11]], &[20]);
+        check(
+            "a bystander",
+            &[PROGRAM, [11, 10, 11, 11], [12, 11, 12, 11]],
+            &[20],
+        );
         check("in our group", &[PROGRAM, [30, 10, 9, 5]], &[20]);
         check("a stranger's daemon", &[PROGRAM, [30, 1, 30, 30]], &[20]);
     }
@@ -215,7 +270,10 @@ mod tests {
     fn an_orphan_stays_noted_but_a_reused_id_does_not() {
         let mut groups = noted(&[PROGRAM, WORKER]);
         groups.retain(|group| group != 20);
-        assert_eq!(killed(&mut groups, &[ORPHANED_WORKER, [20, 5, 20, 5]]), [30]);
+        assert_eq!(
+            killed(&mut groups, &[ORPHANED_WORKER, [20, 5, 20, 5]]),
+            [30]
+        );
         killed(&mut groups, &[[30, 1, 30, 30]]);
         assert!(groups.is_empty());
     }

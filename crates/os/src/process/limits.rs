@@ -10,7 +10,11 @@ use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process,
 
 /// The size of all environment variables that a new program can safely get: half of the usual
 /// limit, which is 2 MiB on Linux and 1 MiB on macOS, and also covers the arguments.
-pub const ENVIRONMENT_BYTES_MAX: usize = if cfg!(linux_forms) { 1 << 20 } else { 512 << 10 };
+pub const ENVIRONMENT_BYTES_MAX: usize = if cfg!(linux_forms) {
+    1 << 20
+} else {
+    512 << 10
+};
 
 /// `OPEN_MAX`, which the manual of macOS advises as the highest soft limit. The kernel accepts
 /// more, but enforces at most `kern.maxfilesperproc`.
@@ -30,10 +34,20 @@ pub fn open_files_max() -> Option<u64> {
 /// If the system refuses.
 pub fn raise_open_files(wanted: u64) -> io::Result<()> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted = if cfg!(linux_forms) { wanted } else { wanted.min(PORTABLE_OPEN_FILES_MAX) };
+    let wanted = if cfg!(linux_forms) {
+        wanted
+    } else {
+        wanted.min(PORTABLE_OPEN_FILES_MAX)
+    };
     let wanted = maximum.map_or(wanted, |maximum| maximum.min(wanted));
     if current.is_some_and(|current| current < wanted) {
-        setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum })?;
+        setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: Some(wanted),
+                maximum,
+            },
+        )?;
     }
     Ok(())
 }
@@ -48,7 +62,13 @@ pub fn raise_open_files(wanted: u64) -> io::Result<()> {
 pub fn confine_memory(bytes_max: u64) -> io::Result<()> {
     let lower = |resource, most| {
         // The limit may be lower already.
-        let _ = setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) });
+        let _ = setrlimit(
+            resource,
+            Rlimit {
+                current: Some(most),
+                maximum: Some(most),
+            },
+        );
     };
     lower(Resource::Core, 0);
     if cfg!(linux_forms) {
@@ -62,7 +82,10 @@ pub fn confine_memory(bytes_max: u64) -> io::Result<()> {
         // Unlike an abort, this leaves no crash report.
         let _ = kill_process(getpid(), Signal::KILL);
     };
-    thread::Builder::new().name("memory-guard".to_owned()).spawn(watch).map(drop)
+    thread::Builder::new()
+        .name("memory-guard".to_owned())
+        .spawn(watch)
+        .map(drop)
 }
 
 #[expect(unsafe_code, reason = "rustix has no getrusage")]
@@ -74,7 +97,9 @@ fn resident_bytes_peak() -> u64 {
         libc::getrusage(libc::RUSAGE_SELF, &raw mut usage);
         usage
     };
-    u64::try_from(usage.ru_maxrss).unwrap_or(0).saturating_mul(UNIT_BYTES)
+    u64::try_from(usage.ru_maxrss)
+        .unwrap_or(0)
+        .saturating_mul(UNIT_BYTES)
 }
 
 #[cfg(test)]

@@ -27,7 +27,11 @@ pub use self::family::{POLL_INTERVAL, Processes};
 pub use self::terminal::{Interrupt, has_controlling_terminal};
 
 /// The program that shows a URL in the user's browser.
-pub const BROWSER_OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+pub const BROWSER_OPENER: &str = if cfg!(target_os = "macos") {
+    "open"
+} else {
+    "xdg-open"
+};
 
 /// The signals that end a process by default. Consul ignores them, as all Go programs do, so
 /// Tribune's commands ignore them too.
@@ -134,8 +138,16 @@ mod tests {
                 lower_thread_priority(priority);
                 niceness()
             });
-            let expected = if cfg!(linux_forms) { (before + added).min(19) } else { before };
-            assert_eq!((thread.join().unwrap(), niceness()), (expected, before), "{priority:?}");
+            let expected = if cfg!(linux_forms) {
+                (before + added).min(19)
+            } else {
+                before
+            };
+            assert_eq!(
+                (thread.join().unwrap(), niceness()),
+                (expected, before),
+                "{priority:?}"
+            );
         }
     }
 }

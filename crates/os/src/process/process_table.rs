@@ -29,7 +29,10 @@ pub(super) struct Entry {
 
 /// Empty where the system does not list its processes.
 pub(super) fn all() -> Table {
-    ids().into_iter().filter_map(|id| Some((id, entry(id)?))).collect()
+    ids()
+        .into_iter()
+        .filter_map(|id| Some((id, entry(id)?)))
+        .collect()
 }
 
 /// The parent of a process, its parent, and so on.
@@ -42,7 +45,9 @@ pub(super) fn ancestors(table: &Table, entry: Entry) -> impl Iterator<Item = i32
 #[cfg(linux_forms)]
 pub(super) fn descendants() -> Vec<Pid> {
     let (all, own_id) = (all(), getpid().as_raw_pid());
-    let below = all.iter().filter(|(_, entry)| ancestors(&all, **entry).any(|id| id == own_id));
+    let below = all
+        .iter()
+        .filter(|(_, entry)| ancestors(&all, **entry).any(|id| id == own_id));
     let ids: BTreeSet<i32> = below.map(|(id, _)| *id).collect();
     ids.into_iter().filter_map(Pid::from_raw).collect()
 }
@@ -60,7 +65,9 @@ pub(super) fn ids() -> Vec<i32> {
         return Vec::new();
     }
     let files = fs::read_dir("/proc").into_iter().flatten().flatten();
-    files.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect()
+    files
+        .filter_map(|file| file.file_name().to_str()?.parse().ok())
+        .collect()
 }
 
 /// None for a process that has ended.
@@ -82,7 +89,11 @@ fn parse_stat(stat: &str) -> Option<Entry> {
     if matches!(field(3)?, "Z" | "X") && thread_count <= 1 {
         return None;
     }
-    Some(Entry { parent: number(4)?, group: number(5)?, session: number(6)? })
+    Some(Entry {
+        parent: number(4)?,
+        group: number(5)?,
+        session: number(6)?,
+    })
 }
 
 #[cfg(target_os = "macos")]
@@ -134,9 +145,13 @@ mod tests {
             let link = directory.path().join(OsStr::from_bytes(name));
             std::os::unix::fs::symlink("/bin/sh", &link).unwrap();
             let mut command = Command::new(link);
-            command.args(["-c", "read line"]).stdin(std::process::Stdio::piped());
+            command
+                .args(["-c", "read line"])
+                .stdin(std::process::Stdio::piped());
             let mut child = command.spawn().unwrap();
-            let parent = all().get(&child.id().cast_signed()).map(|entry| entry.parent);
+            let parent = all()
+                .get(&child.id().cast_signed())
+                .map(|entry| entry.parent);
             // This closes the input, which ends the shell.
             child.wait().unwrap();
             assert_eq!(parent, Some(getpid().as_raw_pid()), "{name:?}");

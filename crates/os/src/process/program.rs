@@ -9,7 +9,12 @@ use std::{env, io};
 use rustix::fs::{Access, access};
 
 static AT_START: LazyLock<Option<Location>> = LazyLock::new(|| {
-    let by_name = || find(&env::args_os().next()?, &env::var_os("PATH").unwrap_or_default());
+    let by_name = || {
+        find(
+            &env::args_os().next()?,
+            &env::var_os("PATH").unwrap_or_default(),
+        )
+    };
     Location::of(&env::current_exe().ok().or_else(by_name)?)
 });
 
@@ -25,7 +30,10 @@ pub fn remember() {
 /// # Errors
 /// If the file cannot be found.
 pub fn path() -> io::Result<PathBuf> {
-    let path = AT_START.as_ref().and_then(Location::existing).map(Path::to_owned);
+    let path = AT_START
+        .as_ref()
+        .and_then(Location::existing)
+        .map(Path::to_owned);
     path.ok_or_else(|| io::Error::other("the file of this program cannot be found"))
 }
 
@@ -37,7 +45,11 @@ pub fn path() -> io::Result<PathBuf> {
 pub fn running_version() -> io::Result<PathBuf> {
     let link = Path::new("/proc/self/exe");
     // A chroot or a container may have no `/proc`.
-    if cfg!(linux_forms) && link.is_symlink() { Ok(link.to_owned()) } else { path() }
+    if cfg!(linux_forms) && link.is_symlink() {
+        Ok(link.to_owned())
+    } else {
+        path()
+    }
 }
 
 struct Location {
@@ -50,11 +62,16 @@ struct Location {
 
 impl Location {
     fn of(path: &Path) -> Option<Location> {
-        Some(Location { file: path.canonicalize().ok()?, called: std::path::absolute(path).ok()? })
+        Some(Location {
+            file: path.canonicalize().ok()?,
+            called: std::path::absolute(path).ok()?,
+        })
     }
 
     fn existing(&self) -> Option<&Path> {
-        [self.file.as_path(), self.called.as_path()].into_iter().find(|path| path.exists())
+        [self.file.as_path(), self.called.as_path()]
+            .into_iter()
+            .find(|path| path.exists())
     }
 }
 

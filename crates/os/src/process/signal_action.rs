@@ -52,7 +52,10 @@ impl TemporaryAction {
     fn set(signal: Signal, disposition: libc::sighandler_t) -> TemporaryAction {
         let mut action = default_action();
         action.sa_sigaction = disposition;
-        TemporaryAction { signal, earlier: exchange(signal, Some(&action)) }
+        TemporaryAction {
+            signal,
+            earlier: exchange(signal, Some(&action)),
+        }
     }
 }
 

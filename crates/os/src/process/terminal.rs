@@ -64,13 +64,21 @@ impl TerminalLoan {
     pub fn start(group: Pid, groups: &FollowedGroups, signals: JobSignals) -> TerminalLoan {
         let _ignored = [Signal::TTIN, Signal::TTOU].map(TemporaryAction::ignore);
         // In a pipeline, a pager may need the terminal. The program then gets it on first use.
-        let job = Job { group, groups: groups.clone(), wants_terminal: io::stdout().is_terminal() };
+        let job = Job {
+            group,
+            groups: groups.clone(),
+            wants_terminal: io::stdout().is_terminal(),
+        };
         job.lend_terminal();
         // Continue any member that stopped because it read the terminal too early. SIGCONT would
         // also undo a Ctrl-Z typed since the loan, so it must follow at once. `resume` is too slow
         // for that, because it reads the process table first.
         let _ = kill_process_group(group, Signal::CONT);
-        TerminalLoan { group, follower: spawn_boxed(job.follow(signals)), _ignored }
+        TerminalLoan {
+            group,
+            follower: spawn_boxed(job.follow(signals)),
+            _ignored,
+        }
     }
 
     /// True if the keys of the terminal signal the program, and not this process.
@@ -147,9 +155,12 @@ impl Job {
     /// Why the program has stopped, if it has. This does not reap it.
     fn stop_signal(&self) -> Option<Signal> {
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-        let number = waitid(WaitId::Pid(self.group), options).ok()??.stopping_signal()?;
-        let of_access =
-            [Signal::TTIN, Signal::TTOU].into_iter().find(|stop| stop.as_raw() == number);
+        let number = waitid(WaitId::Pid(self.group), options)
+            .ok()??
+            .stopping_signal()?;
+        let of_access = [Signal::TTIN, Signal::TTOU]
+            .into_iter()
+            .find(|stop| stop.as_raw() == number);
         Some(of_access.unwrap_or(Signal::TSTP))
     }
 

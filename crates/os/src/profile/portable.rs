@@ -19,7 +19,10 @@ impl Sampler {
     /// # Errors
     /// Only in the form for Linux.
     pub fn start() -> io::Result<Sampler> {
-        Ok(Sampler { start_ns: process_ns(), counted_ns: 0 })
+        Ok(Sampler {
+            start_ns: process_ns(),
+            counted_ns: 0,
+        })
     }
 
     /// Counts the time up to now.
@@ -41,7 +44,10 @@ impl Sampler {
 /// # Errors
 /// Only in the form for Linux.
 pub fn waiting_places() -> io::Result<Vec<(Vec<Name>, u64)>> {
-    Ok(vec![(vec!["the process (threads are not available on this system)".into()], 1)])
+    Ok(vec![(
+        vec!["the process (threads are not available on this system)".into()],
+        1,
+    )])
 }
 
 /// How long all threads together have run.
@@ -53,7 +59,10 @@ pub fn running_ns() -> io::Result<BTreeMap<String, u64>> {
 }
 
 fn process_ns() -> u64 {
-    clock::read(libc::CLOCK_PROCESS_CPUTIME_ID).as_nanos().try_into().unwrap_or(u64::MAX)
+    clock::read(libc::CLOCK_PROCESS_CPUTIME_ID)
+        .as_nanos()
+        .try_into()
+        .unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -70,7 +79,10 @@ mod tests {
         let samples = sampler.finish();
         assert!(samples[0].1 >= 1_000_000, "{samples:?}");
         for (stack, _) in samples.iter().chain(&waiting_places().unwrap()) {
-            assert!(stack[0].contains("not available on this system"), "{stack:?}");
+            assert!(
+                stack[0].contains("not available on this system"),
+                "{stack:?}"
+            );
         }
     }
 }

@@ -16,7 +16,10 @@ use crate::error::{CallError, CloudError};
 use crate::refusal::{Refusal, RefusalKind};
 
 /// A page of 1,000 machines has about 10 MB.
-const LIMITS: Limits = Limits { time: Duration::from_secs(60), bytes: 64 << 20 };
+const LIMITS: Limits = Limits {
+    time: Duration::from_secs(60),
+    bytes: 64 << 20,
+};
 /// Outside a cloud, nothing answers at the metadata address.
 pub(crate) const METADATA_TIME_MAX: Duration = Duration::from_secs(10);
 /// After these pauses, the search fails and starts again later.
@@ -70,22 +73,36 @@ impl Call {
     /// Posts a form. Fields with an empty value are left out.
     pub fn login(url: String, fields: &[(&str, &str)]) -> Call {
         let body = query(fields);
-        let call =
-            Call { action: LOGIN_ACTION, method: Method::POST, url, body, ..Call::default() };
+        let call = Call {
+            action: LOGIN_ACTION,
+            method: Method::POST,
+            url,
+            body,
+            ..Call::default()
+        };
         call.with_header("content-type", FORM)
     }
 
     /// Reads a page of machines with an access token.
     pub fn list(permission: &'static str, url: String, token: &str) -> Call {
         let permission = Some(permission);
-        let call = Call { action: LIST_ACTION, permission, url, ..Call::default() };
-        call.with_header("authorization", &format!("Bearer {token}")).with_secret(token)
+        let call = Call {
+            action: LIST_ACTION,
+            permission,
+            url,
+            ..Call::default()
+        };
+        call.with_header("authorization", &format!("Bearer {token}"))
+            .with_secret(token)
     }
 
     /// Adds a header, unless its value is empty.
     pub fn with_header(mut self, name: &str, value: &str) -> Call {
         if !value.is_empty() {
-            self.headers.push(Header { name: name.to_owned(), value: value.to_owned() });
+            self.headers.push(Header {
+                name: name.to_owned(),
+                value: value.to_owned(),
+            });
         }
         self
     }
@@ -117,7 +134,10 @@ impl Call {
     }
 
     pub fn failed(&self, why: CallError) -> CloudError {
-        CloudError::Failed { action: self.action, why }
+        CloudError::Failed {
+            action: self.action,
+            why,
+        }
     }
 
     async fn attempt(&self) -> Result<String, CloudError> {
@@ -128,17 +148,24 @@ impl Call {
         }
         let why = Refusal::new(response.status().as_u16(), &body, &self.secrets);
         Err(match (why.kind, self.permission) {
-            (RefusalKind::Throttled, _) => {
-                CloudError::Throttled { why, retry_after: outside::retry_after(response.headers()) }
-            }
+            (RefusalKind::Throttled, _) => CloudError::Throttled {
+                why,
+                retry_after: outside::retry_after(response.headers()),
+            },
             (RefusalKind::Denied, Some(permission)) => CloudError::Denied { permission, why },
             _ => self.failed(CallError::Refused(why)),
         })
     }
 
     async fn send(&self) -> Result<Response<Bytes>, CallError> {
-        let route = Route { skips_proxy: self.is_metadata, ..Route::default() };
-        let mut request = Request::builder().method(&self.method).uri(&self.url).extension(route);
+        let route = Route {
+            skips_proxy: self.is_metadata,
+            ..Route::default()
+        };
+        let mut request = Request::builder()
+            .method(&self.method)
+            .uri(&self.url)
+            .extension(route);
         for header in &self.headers {
             request = request.header(&header.name, &header.value);
         }
@@ -181,7 +208,10 @@ mod tests {
         let call = Call::login(cloud.url.clone(), &[("id", "a b"), ("unset", "")]);
         let body = r#"{"error": "invalid_client"}"#;
         let (result, request) = tokio::join!(call.text(), cloud.respond(401, body));
-        assert_eq!(result.unwrap_err().to_string(), "cannot log in: status 401 invalid_client");
+        assert_eq!(
+            result.unwrap_err().to_string(),
+            "cannot log in: status 401 invalid_client"
+        );
         assert_eq!(request.body, "id=a%20b");
     }
 
@@ -189,7 +219,10 @@ mod tests {
     fn an_unexpected_response_is_not_quoted() {
         for body in ["hush", r#""hush""#, r#"[["hush"]]"#] {
             let message = decode_json::<Vec<String>>(body).unwrap_err().to_string();
-            assert!(message.starts_with("the response ") && !message.contains("hush"), "{message}");
+            assert!(
+                message.starts_with("the response ") && !message.contains("hush"),
+                "{message}"
+            );
         }
     }
 }

@@ -24,12 +24,16 @@ impl Environment {
     }
 
     pub fn set(&mut self, name: &str, value: &str) {
-        self.variables.insert(name.to_owned(), value.trim().to_owned());
+        self.variables
+            .insert(name.to_owned(), value.trim().to_owned());
     }
 
     /// None if the variable is missing or blank.
     pub fn value(&self, name: &str) -> Option<&str> {
-        self.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
+        self.variables
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
     }
 
     /// The value of the first of these variables that has one.

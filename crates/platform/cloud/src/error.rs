@@ -17,9 +17,15 @@ pub enum CloudError {
     #[error(transparent)]
     Settings(#[from] SettingsError),
     #[error("cannot {action}: {why}")]
-    Failed { action: &'static str, why: CallError },
+    Failed {
+        action: &'static str,
+        why: CallError,
+    },
     #[error("the credentials are invalid or lack the permission {permission}: {why}")]
-    Denied { permission: &'static str, why: Refusal },
+    Denied {
+        permission: &'static str,
+        why: Refusal,
+    },
     #[error("the cloud throttles the requests: {why}. If this continues, raise retry_interval")]
     Throttled { why: Refusal, retry_after: Duration },
     #[error("no running machine with such an address matches: check the tags and the location")]
@@ -29,7 +35,10 @@ pub enum CloudError {
     NoInterface { permission: &'static str },
     /// `origin` says where the credentials come from.
     #[error("with {origin}: {why}")]
-    WithCredentials { origin: String, why: Box<CloudError> },
+    WithCredentials {
+        origin: String,
+        why: Box<CloudError>,
+    },
     #[error(transparent)]
     Kubernetes(#[from] KubernetesError),
 }
@@ -49,7 +58,10 @@ impl CloudError {
     pub(crate) fn is_outage(&self) -> bool {
         match self {
             Self::Throttled { .. } => true,
-            Self::Failed { why: CallError::Refused(refusal), .. } => refusal.status >= 500,
+            Self::Failed {
+                why: CallError::Refused(refusal),
+                ..
+            } => refusal.status >= 500,
             Self::Failed { why, .. } => {
                 matches!(why, CallError::Connection(_) | CallError::Timeout(_))
             }
@@ -59,7 +71,10 @@ impl CloudError {
     }
 
     pub(crate) fn with_credentials(self, origin: &str) -> CloudError {
-        CloudError::WithCredentials { origin: origin.to_owned(), why: Box::new(self) }
+        CloudError::WithCredentials {
+            origin: origin.to_owned(),
+            why: Box::new(self),
+        }
     }
 }
 

@@ -14,7 +14,9 @@ pub(crate) const LIFETIME_S: i64 = 600;
 pub(crate) fn rsa_key(pem: &str) -> Option<RsaKeyPair> {
     pem::parse_many(pem).ok()?.iter().find_map(|block| {
         let der = block.contents();
-        RsaKeyPair::from_pkcs8(der).or_else(|_| RsaKeyPair::from_der(der)).ok()
+        RsaKeyPair::from_pkcs8(der)
+            .or_else(|_| RsaKeyPair::from_der(der))
+            .ok()
     })
 }
 
@@ -28,6 +30,15 @@ pub(crate) fn sign(
     let claims = BASE64_URL_SAFE_NO_PAD.encode(serde_json::to_vec(claims).ok()?);
     let message = format!("{header}.{claims}");
     let mut signature = vec![0; key.public().modulus_len()];
-    key.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), message.as_bytes(), &mut signature).ok()?;
-    Some(format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)))
+    key.sign(
+        &RSA_PKCS1_SHA256,
+        &SystemRandom::new(),
+        message.as_bytes(),
+        &mut signature,
+    )
+    .ok()?;
+    Some(format!(
+        "{message}.{}",
+        BASE64_URL_SAFE_NO_PAD.encode(signature)
+    ))
 }

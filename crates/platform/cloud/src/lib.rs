@@ -50,7 +50,10 @@ fn shared_variables(provider: Provider) -> &'static [&'static str] {
     match provider {
         Provider::Aws => &["AWS_DEFAULT_PROFILE", "AWS_ACCESS_KEY", "AWS_SECRET_KEY"],
         Provider::Gce => &["CLOUDSDK_CONFIG"],
-        Provider::Azure => &["ARM_CLIENT_CERTIFICATE_PATH", "AZURE_CLIENT_CERTIFICATE_PATH"],
+        Provider::Azure => &[
+            "ARM_CLIENT_CERTIFICATE_PATH",
+            "AZURE_CLIENT_CERTIFICATE_PATH",
+        ],
         Provider::Kubernetes => &[],
     }
 }
@@ -75,7 +78,10 @@ async fn search(
         log.location = location;
         return Err(error);
     };
-    log.warn(format!("the search finds agents only without {}: {error}", names.join(", ")));
+    log.warn(format!(
+        "the search finds agents only without {}: {error}",
+        names.join(", ")
+    ));
     Ok(found)
 }
 
@@ -92,5 +98,9 @@ async fn search_once(
     }?;
     // A machine that is still starting has no address.
     found.remove("");
-    if found.is_empty() { Err(CloudError::NoMatch) } else { Ok(found) }
+    if found.is_empty() {
+        Err(CloudError::NoMatch)
+    } else {
+        Ok(found)
+    }
 }

@@ -41,7 +41,12 @@ impl Machine {
             environment.set(name, &cloud.url);
         }
         let join = CloudJoin::parse(&format!("{entry} endpoint={}", cloud.url)).unwrap();
-        Machine { cloud, environment, join, home }
+        Machine {
+            cloud,
+            environment,
+            join,
+            home,
+        }
     }
 
     /// Takes `NAME=VALUE` pairs with spaces between them.
@@ -68,7 +73,11 @@ impl Machine {
         let serving = async {
             let mut requests = Vec::new();
             for response in responses {
-                requests.push(self.cloud.respond(response.parse().unwrap_or(200), response).await);
+                requests.push(
+                    self.cloud
+                        .respond(response.parse().unwrap_or(200), response)
+                        .await,
+                );
             }
             requests
         };
@@ -79,7 +88,11 @@ impl Machine {
             Ok(found) => Vec::from_iter(found).join(" "),
             Err(error) => log.explain(error),
         };
-        Attempt { result, warnings: Vec::from_iter(log.warnings).join("\n"), requests }
+        Attempt {
+            result,
+            warnings: Vec::from_iter(log.warnings).join("\n"),
+            requests,
+        }
     }
 }
 
@@ -88,14 +101,26 @@ impl Attempt {
     #[track_caller]
     pub fn assert_found(&self, warning: &str) {
         assert_eq!(self.result, "10.0.0.1", "{}", self.warnings);
-        assert!(self.warnings.contains(warning), "{warning:?} is not in {:?}", self.warnings);
-        assert_eq!(self.warnings.is_empty(), warning.is_empty(), "{}", self.warnings);
+        assert!(
+            self.warnings.contains(warning),
+            "{warning:?} is not in {:?}",
+            self.warnings
+        );
+        assert_eq!(
+            self.warnings.is_empty(),
+            warning.is_empty(),
+            "{}",
+            self.warnings
+        );
         assert!(!self.warnings.contains("hush"), "{}", self.warnings);
     }
 
     #[track_caller]
     pub fn assert_sent(&self, index: usize, text: &str) {
         let MockRequest { head, body } = &self.requests[index];
-        assert!(head.contains(text) || body.contains(text), "{text:?} is not in {head}{body}");
+        assert!(
+            head.contains(text) || body.contains(text),
+            "{text:?} is not in {head}{body}"
+        );
     }
 }

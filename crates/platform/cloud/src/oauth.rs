@@ -15,7 +15,9 @@ struct TokenResponse {
 
 pub(crate) async fn access_token(call: &Call) -> Result<String, CloudError> {
     let response: TokenResponse = call.json().await?;
-    response.access_token.ok_or_else(|| call.failed(CallError::NoAccessToken))
+    response
+        .access_token
+        .ok_or_else(|| call.failed(CallError::NoAccessToken))
 }
 
 #[cfg(test)]
@@ -29,8 +31,14 @@ mod tests {
         let call = Call::login(cloud.url.clone(), &[]);
         for (body, expected) in [
             (r#"{"access_token": "t", "expires_in": 3599}"#, Ok("t")),
-            (r#"{"access_token": "t", "expires_in": "3599", "refresh_token": ""}"#, Ok("t")),
-            ("{}", Err("cannot log in: the response contains no access token")),
+            (
+                r#"{"access_token": "t", "expires_in": "3599", "refresh_token": ""}"#,
+                Ok("t"),
+            ),
+            (
+                "{}",
+                Err("cannot log in: the response contains no access token"),
+            ),
         ] {
             let (token, _) = tokio::join!(access_token(&call), cloud.respond(200, body));
             let token = token.map_err(|error| error.to_string());

@@ -32,13 +32,21 @@ pub(crate) async fn discover(
         field_selector: &field_selector,
     };
     log.set_location(format!("the namespace {}", selection.namespace));
-    let network = if join.is_true("host_network") { Network::Host } else { Network::Pod };
+    let network = if join.is_true("host_network") {
+        Network::Host
+    } else {
+        Network::Pod
+    };
     let kubernetes = Kubernetes::with_log(join.value("kubeconfig"), log.kubeconfig.clone())?;
     if join.value("namespace").is_none() {
         kubernetes.warn_about_context_namespace();
     }
     let mut found = Addresses::new();
-    kubernetes.list(selection, |pod: Pod| found.extend(address(&pod, network, log))).await?;
+    kubernetes
+        .list(selection, |pod: Pod| {
+            found.extend(address(&pod, network, log))
+        })
+        .await?;
     Ok(found)
 }
 
@@ -72,12 +80,20 @@ fn address(pod: &Pod, network: Network, log: &mut SearchLog) -> Option<String> {
 }
 
 fn port(pod: &Pod, name_or_number: &str, network: Network) -> Option<u16> {
-    let mut ports = pod.spec.containers.iter().flat_map(|container| &container.ports);
+    let mut ports = pod
+        .spec
+        .containers
+        .iter()
+        .flat_map(|container| &container.ports);
     let Some(named) = ports.find(|port| port.name.as_deref() == Some(name_or_number)) else {
         return name_or_number.parse().ok();
     };
     let uses_host_port = network == Network::Host && named.host_port != 0;
-    let number = if uses_host_port { named.host_port } else { named.container_port };
+    let number = if uses_host_port {
+        named.host_port
+    } else {
+        named.container_port
+    };
     u16::try_from(number).ok()
 }
 
@@ -125,13 +141,20 @@ mod tests {
             let mut log = log();
             let found = address(&pod("Running", port), network, &mut log);
             assert_eq!(found.as_deref(), expected, "{port:?}");
-            assert_eq!(log.warnings.len(), usize::from(expected.is_none()), "{port:?}");
+            assert_eq!(
+                log.warnings.len(),
+                usize::from(expected.is_none()),
+                "{port:?}"
+            );
         }
     }
 
     #[test]
     fn a_finished_pod_is_not_joined() {
-        assert_eq!(address(&pod("Succeeded", None), Network::Pod, &mut log()), None);
+        assert_eq!(
+            address(&pod("Succeeded", None), Network::Pod, &mut log()),
+            None
+        );
         assert_eq!(running_pods(Some("a=b")), "a=b,status.phase=Running");
     }
 

@@ -12,8 +12,12 @@ use crate::xml;
 /// A shorter string is not a credential, and hiding it would garble a message.
 const SECRET_BYTES_MIN: usize = 6;
 /// Parts of error codes. Google's are `rateLimitExceeded` and `userRateLimitExceeded`.
-const THROTTLING_CODES: [&str; 4] =
-    ["RequestLimitExceeded", "Throttling", "rateLimitExceeded", "RateLimitExceeded"];
+const THROTTLING_CODES: [&str; 4] = [
+    "RequestLimitExceeded",
+    "Throttling",
+    "rateLimitExceeded",
+    "RateLimitExceeded",
+];
 const DENIAL_CODES: [&str; 2] = ["AccessDenied", "Unauthorized"];
 
 /// A response with an error status.
@@ -45,22 +49,36 @@ impl Refusal {
             RefusalKind::Other
         };
         let mut reason = reason(body);
-        for secret in secrets.iter().filter(|secret| secret.len() >= SECRET_BYTES_MIN) {
+        for secret in secrets
+            .iter()
+            .filter(|secret| secret.len() >= SECRET_BYTES_MIN)
+        {
             reason = reason.replace(secret, "hidden");
         }
-        Refusal { kind, status, reason }
+        Refusal {
+            kind,
+            status,
+            reason,
+        }
     }
 }
 
 fn reason(body: &str) -> String {
     let parts = match xml::parse(body) {
         Ok(document) => {
-            vec![xml::first_text(&document, "Code"), xml::first_text(&document, "Message")]
+            vec![
+                xml::first_text(&document, "Code"),
+                xml::first_text(&document, "Message"),
+            ]
         }
-        Err(_) => decode_json::<JsonError>(body).unwrap_or_default().into_parts(),
+        Err(_) => decode_json::<JsonError>(body)
+            .unwrap_or_default()
+            .into_parts(),
     };
-    let first_lines: Vec<&str> =
-        parts.iter().filter_map(|part| part.as_ref()?.lines().next()).collect();
+    let first_lines: Vec<&str> = parts
+        .iter()
+        .filter_map(|part| part.as_ref()?.lines().next())
+        .collect();
     first_lines.join(": ")
 }
 
@@ -101,13 +119,20 @@ impl JsonError {
     fn into_parts(self) -> Vec<Option<String>> {
         let (code, details) = match self.error {
             Some(ErrorField::OAuthCode(code)) => (Some(code), None),
-            Some(ErrorField::Details { code: Some(Code::Name(code)), message }) => {
-                (Some(code), message)
-            }
+            Some(ErrorField::Details {
+                code: Some(Code::Name(code)),
+                message,
+            }) => (Some(code), message),
             Some(ErrorField::Details { message, .. }) => (None, message),
             None => (None, None),
         };
-        vec![code, self.aws_code, details, self.error_description, self.message]
+        vec![
+            code,
+            self.aws_code,
+            details,
+            self.error_description,
+            self.message,
+        ]
     }
 }
 

@@ -8,7 +8,11 @@ use crate::error::SettingsError;
 
 /// Completes an endpoint as people write it: the result has a scheme, and no slash at its end.
 pub(crate) fn base_url(endpoint: &str) -> String {
-    let scheme = if endpoint.contains("://") { "" } else { "https://" };
+    let scheme = if endpoint.contains("://") {
+        ""
+    } else {
+        "https://"
+    };
     format!("{scheme}{}", endpoint.trim_end_matches('/'))
 }
 
@@ -25,13 +29,20 @@ mod tests {
     #[test]
     fn an_endpoint_uses_https_unless_it_has_a_scheme() {
         assert_eq!(base_url("ec2.test/"), "https://ec2.test");
-        assert_eq!(base_url("http://ec2.test:81/api//"), "http://ec2.test:81/api");
+        assert_eq!(
+            base_url("http://ec2.test:81/api//"),
+            "http://ec2.test:81/api"
+        );
     }
 
     #[test]
     fn a_token_file_from_windows_has_the_same_token() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for content in [&b"ab\n"[..], b"\xef\xbb\xbfab\r\n", b"\xff\xfea\0b\0\r\0\n\0"] {
+        for content in [
+            &b"ab\n"[..],
+            b"\xef\xbb\xbfab\r\n",
+            b"\xff\xfea\0b\0\r\0\n\0",
+        ] {
             std::fs::write(&file, content).unwrap();
             assert_eq!(read_file(&file).unwrap(), "ab");
         }

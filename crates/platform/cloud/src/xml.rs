@@ -25,11 +25,17 @@ pub(crate) fn elements<'a, 'x>(start: Node<'a, 'x>, path: &[&str]) -> Vec<Node<'
 /// The texts of those elements, without surrounding white space.
 pub(crate) fn texts(start: Node<'_, '_>, path: &[&str]) -> Vec<String> {
     let nodes = elements(start, path);
-    nodes.iter().filter_map(Node::text).map(|text| text.trim().to_owned()).collect()
+    nodes
+        .iter()
+        .filter_map(Node::text)
+        .map(|text| text.trim().to_owned())
+        .collect()
 }
 
 /// The text of the first element with this name, at any depth.
 pub(crate) fn first_text(document: &Document<'_>, name: &str) -> Option<String> {
-    let node = document.descendants().find(|node| node.has_tag_name(name))?;
+    let node = document
+        .descendants()
+        .find(|node| node.has_tag_name(name))?;
     node.text().map(str::to_owned)
 }

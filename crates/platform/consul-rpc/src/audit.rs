@@ -25,15 +25,28 @@ impl Audit {
     /// # Errors
     /// If the log is enforced and cannot be written.
     pub async fn begin(context: &Context) -> Result<Audit, RpcError> {
-        let Context { home, caller, peer, method, .. } = context;
+        let Context {
+            home,
+            caller,
+            peer,
+            method,
+            ..
+        } = context;
         if !home.security.audit.is_on() {
             return Ok(Audit::default());
         }
-        let datacenter = context.api.membership.is_remote.then_some(&*context.options.datacenter);
+        let datacenter = context
+            .api
+            .membership
+            .is_remote
+            .then_some(&*context.options.datacenter);
         let request = AuditedRequest::of_call(home, method, caller, peer.address, datacenter);
         let request: Pending<'_, _> = Box::pin(request);
         let request = request.await?;
-        Ok(Audit { notes: request.notes().clone(), request: Some(Box::new(request)) })
+        Ok(Audit {
+            notes: request.notes().clone(),
+            request: Some(Box::new(request)),
+        })
     }
 
     /// Runs the write, and logs its result.

@@ -55,7 +55,11 @@ impl Context {
             source: Source::Http,
             client: Some(self.peer.address.ip()),
         };
-        Options { read, stale_max: self.options.stale_max(), cached: false }
+        Options {
+            read,
+            stale_max: self.options.stale_max(),
+            cached: false,
+        }
     }
 
     /// Reads, and waits for a change if the call says so.
@@ -101,7 +105,8 @@ impl Context {
         encode: impl FnOnce(&T) -> Result<Bytes, RpcError> + Send + 'static,
     ) -> Result<Bytes, RpcError> {
         let (name, handle) = (format!("{} {variant}", self.method), rows.share());
-        self.encoding(rows.shared(), &name, Box::new(move || encode(&handle))).await
+        self.encoding(rows.shared(), &name, Box::new(move || encode(&handle)))
+            .await
     }
 
     /// [`Context::shared_fields`] as a reply.
@@ -178,8 +183,14 @@ impl Context {
 
     /// The options of a write that the history of keys records, with the agent's address.
     pub fn write_of_keys(&self) -> Write {
-        let note = WriteNote { address: Some(self.peer.address.ip()), reason: String::new() };
-        Write { note: Some(Box::new(note)), ..self.write() }
+        let note = WriteNote {
+            address: Some(self.peer.address.ip()),
+            reason: String::new(),
+        };
+        Write {
+            note: Some(Box::new(note)),
+            ..self.write()
+        }
     }
 
     /// The permissions of the caller.
@@ -187,7 +198,11 @@ impl Context {
     /// # Errors
     /// If its token is unknown, or no server can say.
     pub async fn rights(&self) -> Result<Rights, RpcError> {
-        Ok(self.api.cluster.rights(self.caller.clone(), Consistency::Stale).await?)
+        Ok(self
+            .api
+            .cluster
+            .rights(self.caller.clone(), Consistency::Stale)
+            .await?)
     }
 
     /// Checks a permission that no command or query checks.
@@ -199,7 +214,11 @@ impl Context {
             return Ok(());
         }
         // The permission may be newer than the state of this server.
-        let newest = self.api.cluster.rights(self.caller.clone(), Consistency::Default).await?;
+        let newest = self
+            .api
+            .cluster
+            .rights(self.caller.clone(), Consistency::Default)
+            .await?;
         Ok(newest.require(need)?)
     }
 }

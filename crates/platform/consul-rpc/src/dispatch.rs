@@ -38,7 +38,12 @@ const WAITING_BYTES_FREE: usize = 2 << 10;
 const NO_LEADER: RpcError = RpcError::NoLeader { cause: None };
 
 static METHODS: LazyLock<HashMap<&str, &Method>> = LazyLock::new(|| {
-    TABLES.iter().copied().flatten().map(|method| (method.name, method)).collect()
+    TABLES
+        .iter()
+        .copied()
+        .flatten()
+        .map(|method| (method.name, method))
+        .collect()
 });
 
 /// The names of all methods, such as `KVS.Get`.
@@ -57,7 +62,11 @@ impl Request {
     /// # Errors
     /// If the peer has no such method, or the options cannot be decoded.
     pub fn new(name: &str, arguments: Bytes, peer: &Peer) -> Result<Request, RpcError> {
-        Ok(Request { method: find(name, peer)?, options: CallOptions::of(&arguments)?, arguments })
+        Ok(Request {
+            method: find(name, peer)?,
+            options: CallOptions::of(&arguments)?,
+            arguments,
+        })
     }
 
     pub fn is_blocking(&self) -> bool {
@@ -68,21 +77,32 @@ impl Request {
     /// If the arguments cannot be decoded, or the method fails.
     pub async fn answer(self, home: Arc<Api>, peer: &Arc<Peer>) -> Result<Reply, RpcError> {
         await_duty(&home).await?;
-        let (is_blocking, Request { method, options, arguments }) = (self.is_blocking(), self);
+        let (
+            is_blocking,
+            Request {
+                method,
+                options,
+                arguments,
+            },
+        ) = (self.is_blocking(), self);
         let mut context = context(home, peer.clone(), method.name, options).await?;
         if arguments.len() > BODY_BYTES_FREE {
             Box::pin(check_token(&context)).await?;
         }
-        let arguments = if is_blocking { for_waiting(&context, arguments)? } else { arguments };
+        let arguments = if is_blocking {
+            for_waiting(&context, arguments)?
+        } else {
+            arguments
+        };
         let result = match method.kind {
             MethodKind::Write => write(method, &context, &arguments).await,
             _ if is_blocking => wait(method, &mut context, &arguments).await,
             _ => run(method, &context, &arguments).await,
         };
         match result {
-            Err(RpcError::NoLeader { cause: None }) => {
-                Err(RpcError::NoLeader { cause: context.api.why_no_leader().await })
-            }
+            Err(RpcError::NoLeader { cause: None }) => Err(RpcError::NoLeader {
+                cause: context.api.why_no_leader().await,
+            }),
             Err(RpcError::Stopping | RpcError::LeadershipLost)
                 if method.kind != MethodKind::Write =>
             {
@@ -97,7 +117,11 @@ impl Request {
 async fn check_token(context: &Context) -> Result<(), RpcError> {
     if context.rights().await.is_err() {
         // The token may be newer than the state of this server.
-        context.api.cluster.rights(context.caller.clone(), Consistency::Default).await?;
+        context
+            .api
+            .cluster
+            .rights(context.caller.clone(), Consistency::Default)
+            .await?;
     }
     Ok(())
 }
@@ -155,7 +179,12 @@ async fn write(
     loop {
         match run(method, context, arguments).await {
             Err(RpcError::Standby) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
-            result => return result.map(|reply| Reply { is_of_write: true, ..reply }),
+            result => {
+                return result.map(|reply| Reply {
+                    is_of_write: true,
+                    ..reply
+                });
+            }
         }
     }
 }
@@ -209,7 +238,11 @@ fn find(name: &str, peer: &Peer) -> Result<&'static Method, RpcError> {
     let service = |name| str::split(name, '.').next();
     let has_service = is_allowed && method_names().any(|known| service(known) == service(name));
     let name = name.to_owned();
-    Err(if has_service { RpcError::UnknownMethod(name) } else { RpcError::UnknownService(name) })
+    Err(if has_service {
+        RpcError::UnknownMethod(name)
+    } else {
+        RpcError::UnknownService(name)
+    })
 }
 
 /// # Errors
@@ -230,5 +263,12 @@ pub(crate) async fn context(
             Arc::new(remote.ok_or(ClusterError::NoPathToDatacenter)?)
         }
     };
-    Ok(Context { api, home, peer, caller, options, method })
+    Ok(Context {
+        api,
+        home,
+        peer,
+        caller,
+        options,
+        method,
+    })
 }

@@ -46,14 +46,27 @@ impl<'a> RouteRequest<'a> {
             request = request.param("index", wait.index.0);
             request = request.param("wait", GoDuration::from(wait.max));
         }
-        if options.filter.is_empty() { request } else { request.param("filter", &options.filter) }
+        if options.filter.is_empty() {
+            request
+        } else {
+            request.param("filter", &options.filter)
+        }
     }
 
     /// A request with only the datacenter of the call.
     pub fn new(context: &'a Context, method: Method, path: &'static str) -> RouteRequest<'a> {
-        let (path, query, body) =
-            (path.to_owned(), String::new(), RequestBody::Whole(Bytes::new()));
-        let request = RouteRequest { context, method, path, query, body };
+        let (path, query, body) = (
+            path.to_owned(),
+            String::new(),
+            RequestBody::Whole(Bytes::new()),
+        );
+        let request = RouteRequest {
+            context,
+            method,
+            path,
+            query,
+            body,
+        };
         match context.api.membership.is_remote {
             true => request.param("dc", &context.options.datacenter),
             false => request,
@@ -67,13 +80,17 @@ impl<'a> RouteRequest<'a> {
         if !self.path.ends_with('/') {
             self.path.push('/');
         }
-        self.path.extend(utf8_percent_encode(name, NON_ALPHANUMERIC));
+        self.path
+            .extend(utf8_percent_encode(name, NON_ALPHANUMERIC));
         self
     }
 
     #[must_use]
     pub fn param(mut self, name: &'static str, value: impl Display) -> Self {
-        let (separator, value) = (if self.query.is_empty() { "" } else { "&" }, value.to_string());
+        let (separator, value) = (
+            if self.query.is_empty() { "" } else { "&" },
+            value.to_string(),
+        );
         let value = utf8_percent_encode(&value, NON_ALPHANUMERIC);
         let _ = write!(self.query, "{separator}{name}={value}");
         self
@@ -94,7 +111,13 @@ impl<'a> RouteRequest<'a> {
     /// The future is boxed, so that the compiler checks it once, and not for each method.
     pub fn send(self) -> Pending<'a, RouteResponse> {
         Box::pin(async move {
-            let RouteRequest { context, method, path, query, body } = self;
+            let RouteRequest {
+                context,
+                method,
+                path,
+                query,
+                body,
+            } = self;
             let is_write = method != Method::GET;
             let call = Call {
                 caller: context.caller.clone(),
@@ -133,14 +156,25 @@ impl RouteResponse {
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, RpcError> {
         self.check()?;
         serde_json::from_slice(&self.reply.body).map_err(|error| {
-            RpcError::failed(format!("cannot read the response of this server's API: {error}"))
+            RpcError::failed(format!(
+                "cannot read the response of this server's API: {error}"
+            ))
         })
     }
 
     /// What the headers of a read say.
     pub fn meta(&self) -> QueryMeta {
-        let text = |name| self.reply.headers.get(name).and_then(|value| value.to_str().ok());
-        let number = |name| text(name).and_then(|text| text.parse().ok()).unwrap_or_default();
+        let text = |name| {
+            self.reply
+                .headers
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+        };
+        let number = |name| {
+            text(name)
+                .and_then(|text| text.parse().ok())
+                .unwrap_or_default()
+        };
         QueryMeta::from(Meta {
             index: number(INDEX),
             known_leader: text(KNOWN_LEADER) == Some("true"),

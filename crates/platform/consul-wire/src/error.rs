@@ -61,7 +61,10 @@ impl RpcError {
     /// if it was refused by a server that stands by.
     pub fn of_route(reply: &tribune_http_server::Reply, is_write: bool) -> RpcError {
         let text = String::from_utf8_lossy(&reply.body).into_owned();
-        let error = HttpError { cause: reply.cause, ..HttpError::new(reply.status, text) };
+        let error = HttpError {
+            cause: reply.cause,
+            ..HttpError::new(reply.status, text)
+        };
         match RpcError::from(error) {
             RpcError::NoLeader { .. } if is_write => RpcError::Unconfirmed,
             // Consul's agents repeat each call whose error contains these words. This write may
@@ -124,13 +127,23 @@ mod tests {
     #[test]
     fn a_write_that_may_be_applied_is_not_repeated() {
         let quoting = HttpError::internal(format!("failed to restore: {}", ClusterError::NoLeader));
-        let lost = [ClusterError::LeadershipLost, ClusterError::NoLeader, ClusterError::Stopping];
+        let lost = [
+            ClusterError::LeadershipLost,
+            ClusterError::NoLeader,
+            ClusterError::Stopping,
+        ];
         for error in lost.map(HttpError::from).into_iter().chain([quoting]) {
             let text = error_of(error, true).to_string();
             assert!(!text.contains(messages::NO_LEADER), "{text}");
         }
-        assert_eq!(error_of(ClusterError::LeadershipLost, true), RpcError::LeadershipLost);
+        assert_eq!(
+            error_of(ClusterError::LeadershipLost, true),
+            RpcError::LeadershipLost
+        );
         assert_eq!(error_of(ClusterError::Standby, true), RpcError::Standby);
-        assert_eq!(error_of(ClusterError::NoLeader, false), RpcError::NoLeader { cause: None });
+        assert_eq!(
+            error_of(ClusterError::NoLeader, false),
+            RpcError::NoLeader { cause: None }
+        );
     }
 }

@@ -68,8 +68,17 @@ pub fn reply(rights: &Rights, ttl: Duration) -> Result<Reply, RpcError> {
         sessions: verdicts.rules(Resource::Session),
     };
     let ttl_ns = u64::try_from(ttl.as_nanos()).unwrap_or_default();
-    let parent = if rights.allows(Resource::Acl.write("")) { "manage" } else { "deny" };
-    Reply::of(&RulesReply { e_tag: id, parent, policy, ttl_ns })
+    let parent = if rights.allows(Resource::Acl.write("")) {
+        "manage"
+    } else {
+        "deny"
+    };
+    Reply::of(&RulesReply {
+        e_tag: id,
+        parent,
+        policy,
+        ttl_ns,
+    })
 }
 
 struct Verdicts<'a> {
@@ -89,7 +98,12 @@ impl<'a> Verdicts<'a> {
         }
         let only_prefixes = |policy: &NamedRules| NamedRules {
             name: policy.name.clone(),
-            rules: policy.rules.iter().filter(|rule| rule.is_prefix).cloned().collect(),
+            rules: policy
+                .rules
+                .iter()
+                .filter(|rule| rule.is_prefix)
+                .cloned()
+                .collect(),
         };
         let prefixes: Vec<_> = token.policies.iter().map(only_prefixes).collect();
         Ok(Verdicts {
@@ -132,8 +146,12 @@ impl<'a> Verdicts<'a> {
 /// The most that is allowed for a name.
 fn access(authorizer: &Authorizer, resource: Resource, name: &[u8]) -> Access {
     let exists = |access: &Access| *access != Access::List || resource == Resource::Key;
-    let mut levels = [Access::Write, Access::List, Access::Read].into_iter().filter(exists);
-    levels.find(|access| authorizer.allows(resource.need(*access, name))).unwrap_or(Access::Deny)
+    let mut levels = [Access::Write, Access::List, Access::Read]
+        .into_iter()
+        .filter(exists);
+    levels
+        .find(|access| authorizer.allows(resource.need(*access, name)))
+        .unwrap_or(Access::Deny)
 }
 
 struct PrefixRule {

@@ -27,7 +27,9 @@ pub fn count_arguments(
     let mut reservation = budget.reservation(&Arc::new(Transfer::of(address)));
     reservation.client_is_done();
     let has_room = reservation.grow_to(bytes);
-    has_room.then_some(reservation).ok_or_else(|| RpcError::Busy(ARGUMENTS_BUSY.to_owned()))
+    has_room
+        .then_some(reservation)
+        .ok_or_else(|| RpcError::Busy(ARGUMENTS_BUSY.to_owned()))
 }
 
 /// Counts a long encoding that calls share, until its last reader drops it.
@@ -38,7 +40,9 @@ pub fn count_shared(api: &Api, address: SocketAddr, bytes: Bytes) -> Result<Byte
     if bytes.len() <= ANSWER_BYTES_FREE {
         return Ok(bytes);
     }
-    let mut reservation = api.budgets.answer_reservation(&Arc::new(Transfer::of(address)));
+    let mut reservation = api
+        .budgets
+        .answer_reservation(&Arc::new(Transfer::of(address)));
     grow(&mut reservation, bytes.len())?;
     Ok(held(bytes, reservation))
 }
@@ -64,13 +68,21 @@ pub fn count_reply(
     } else {
         grow(&mut reservation, bytes)?;
     }
-    Ok((Reply { rest: held(reply.rest, reservation), ..reply }, Some(transfer)))
+    Ok((
+        Reply {
+            rest: held(reply.rest, reservation),
+            ..reply
+        },
+        Some(transfer),
+    ))
 }
 
 /// Does not wait for room, since the memory is already in use.
 fn grow(reservation: &mut Reservation, bytes: usize) -> Result<(), RpcError> {
     let has_room = reservation.grow_to(bytes) || reservation.grow_alone_to(bytes);
-    has_room.then_some(()).ok_or_else(|| RpcError::Busy(ANSWERS_BUSY.to_owned()))
+    has_room
+        .then_some(())
+        .ok_or_else(|| RpcError::Busy(ANSWERS_BUSY.to_owned()))
 }
 
 #[cfg(test)]
@@ -81,8 +93,14 @@ mod tests {
     fn a_full_budget_refuses_only_the_reply_to_a_read() {
         let (budget, address) = (MemoryBudget::new(10), ([127, 0, 0, 1], 1).into());
         let _all = count_arguments(&budget, address, 10).unwrap();
-        let long = |is_of_write| Reply { is_of_write, ..Reply::of(&"x".repeat(100_000)).unwrap() };
-        assert!(matches!(count_reply(&budget, address, long(false)), Err(RpcError::Busy(_))));
+        let long = |is_of_write| Reply {
+            is_of_write,
+            ..Reply::of(&"x".repeat(100_000)).unwrap()
+        };
+        assert!(matches!(
+            count_reply(&budget, address, long(false)),
+            Err(RpcError::Busy(_))
+        ));
         let _reply = count_reply(&budget, address, long(true)).unwrap();
         assert!(budget.held_bytes() > 100_000);
     }

@@ -44,7 +44,12 @@ struct Memory {
 
 impl<R: AsyncRead + Unpin> MessageReader<R> {
     pub fn new(input: R, budget: Arc<MemoryBudget>, address: SocketAddr) -> MessageReader<R> {
-        MessageReader { input, buffer: Vec::new(), budget, address }
+        MessageReader {
+            input,
+            buffer: Vec::new(),
+            budget,
+            address,
+        }
     }
 
     /// Waits for the first byte of a value. False if the stream ends first.
@@ -87,7 +92,8 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 self.buffer.shrink_to_fit();
                 memory = None;
             }
-            self.receive_rest(memory.as_ref().map(|memory| &*memory.transfer)).await?;
+            self.receive_rest(memory.as_ref().map(|memory| &*memory.transfer))
+                .await?;
         }
     }
 
@@ -98,9 +104,15 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         }
         let memory = memory.get_or_insert_with(|| {
             let transfer = Arc::new(Transfer::of(self.address));
-            Memory { reservation: self.budget.reservation(&transfer), transfer }
+            Memory {
+                reservation: self.budget.reservation(&transfer),
+                transfer,
+            }
         });
-        memory.reservation.grow_to_within(self.buffer.capacity(), BODY_ROOM_TIME_MAX).await
+        memory
+            .reservation
+            .grow_to_within(self.buffer.capacity(), BODY_ROOM_TIME_MAX)
+            .await
     }
 
     /// Receives more of a value that has begun.
@@ -119,7 +131,11 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         if let Some(transfer) = transfer {
             transfer.moved(bytes);
         }
-        if bytes == 0 { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+        if bytes == 0 {
+            Err(ErrorKind::UnexpectedEof.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns once the peer has closed its side. What it sends until then stays for later.
@@ -129,7 +145,9 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     pub async fn closed(&mut self) -> io::Result<()> {
         while self.receive(FIRST_CHUNK_BYTES).await? > 0 {
             if self.buffer.len() > BODY_BYTES_FREE {
-                return Err(invalid("the agent sends further calls before it has its reply"));
+                return Err(invalid(
+                    "the agent sends further calls before it has its reply",
+                ));
             }
         }
         Ok(())
@@ -172,7 +190,10 @@ mod tests {
 
     fn reader(budget: &Arc<MemoryBudget>) -> (MessageReader<DuplexStream>, DuplexStream) {
         let (input, sender) = duplex(1 << 20);
-        (MessageReader::new(input, budget.clone(), ([127, 0, 0, 1], 1).into()), sender)
+        (
+            MessageReader::new(input, budget.clone(), ([127, 0, 0, 1], 1).into()),
+            sender,
+        )
     }
 
     #[tokio::test(start_paused = true)]
@@ -186,7 +207,10 @@ mod tests {
         drop(long);
         let too_large = RpcError::TooLarge { bytes_max: 100_000 };
         assert_eq!(reader.value(100_000).await.unwrap(), Err(too_large));
-        assert!(matches!(reader.value(1 << 20).await.unwrap(), Err(RpcError::Busy(_))));
+        assert!(matches!(
+            reader.value(1 << 20).await.unwrap(),
+            Err(RpcError::Busy(_))
+        ));
         assert_eq!(reader.value(10).await.unwrap().unwrap(), values[3]);
         assert_eq!(budget.held_bytes(), 0);
     }
@@ -194,8 +218,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_claimed_length_takes_no_memory_and_a_pause_ends_the_stream() {
         let (mut reader, mut sender) = reader(&MemoryBudget::new(0));
-        sender.write_all(&[0xdb, 0, 0x30, 0, 0, b'x']).await.unwrap();
-        assert_eq!(reader.value(4 << 20).await.unwrap_err().kind(), ErrorKind::TimedOut);
+        sender
+            .write_all(&[0xdb, 0, 0x30, 0, 0, b'x'])
+            .await
+            .unwrap();
+        assert_eq!(
+            reader.value(4 << 20).await.unwrap_err().kind(),
+            ErrorKind::TimedOut
+        );
         assert!(reader.buffer.capacity() < 100);
     }
 }

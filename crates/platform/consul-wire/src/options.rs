@@ -65,6 +65,9 @@ impl CallOptions {
             Duration::ZERO => limits.query_time_default,
             wanted => wanted.min(limits.query_time_max),
         };
-        (self.min_query_index > 0).then_some(Wait { index: Index(self.min_query_index), max })
+        (self.min_query_index > 0).then_some(Wait {
+            index: Index(self.min_query_index),
+            max,
+        })
     }
 }

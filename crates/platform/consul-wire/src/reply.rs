@@ -26,13 +26,21 @@ pub struct Reply {
 impl Reply {
     /// The reply of a method that returns nothing. It also follows an error.
     pub fn empty() -> Reply {
-        Reply { start: vec![Marker::FixMap(0).to_u8()], rest: Bytes::new(), is_of_write: false }
+        Reply {
+            start: vec![Marker::FixMap(0).to_u8()],
+            rest: Bytes::new(),
+            is_of_write: false,
+        }
     }
 
     /// # Errors
     /// If the value cannot be encoded.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Result<Reply, RpcError> {
-        Ok(Reply { start: Vec::new(), rest: msgpack::encode(value)?, is_of_write: false })
+        Ok(Reply {
+            start: Vec::new(),
+            rest: msgpack::encode(value)?,
+            is_of_write: false,
+        })
     }
 
     /// Builds a reply that is one struct, with the fields of `meta` and of `fields`.
@@ -51,9 +59,15 @@ impl Reply {
         let mut start = Vec::with_capacity(META_BYTES_MAX);
         msgpack::append(&mut start, &meta)?;
         let ((meta_count, meta_at), (count, rest_at)) = (map_head(&start)?, map_head(fields)?);
-        let head = [Marker::Map32.to_u8()].into_iter().chain((meta_count + count).to_be_bytes());
+        let head = [Marker::Map32.to_u8()]
+            .into_iter()
+            .chain((meta_count + count).to_be_bytes());
         start.splice(..meta_at, head);
-        Ok(Reply { start, rest: fields.slice(rest_at..), is_of_write: false })
+        Ok(Reply {
+            start,
+            rest: fields.slice(rest_at..),
+            is_of_write: false,
+        })
     }
 
     /// The packed form: a string with the values `before`, and then this one.
@@ -92,7 +106,10 @@ impl From<Meta> for QueryMeta {
             // With index 0, the agent's next call would not block.
             index: meta.index.max(1),
             known_leader: meta.known_leader,
-            last_contact_ns: meta.last_contact_ms.saturating_mul(1_000_000).min(i64::MAX as u64),
+            last_contact_ns: meta
+                .last_contact_ms
+                .saturating_mul(1_000_000)
+                .min(i64::MAX as u64),
             is_filtered: meta.is_filtered,
             ..QueryMeta::default()
         }
@@ -125,7 +142,10 @@ pub fn field(name: &str, value: &impl Serialize) -> Result<Bytes, CodecError> {
 /// an agent knows that nothing was found.
 pub fn list_field(name: &str, items: impl Iterator<Item: Serialize>) -> Result<Bytes, CodecError> {
     let mut items = items.peekable();
-    let list = items.peek().is_some().then(|| LazyList(RefCell::new(items)));
+    let list = items
+        .peek()
+        .is_some()
+        .then(|| LazyList(RefCell::new(items)));
     field(name, &list)
 }
 

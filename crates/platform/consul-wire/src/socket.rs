@@ -123,10 +123,15 @@ mod tests {
     #[tokio::test]
     async fn the_server_answers_pings_and_sends_none() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut agent = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut agent = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
         let socket = Socket::new(Stream::Plain(listener.accept().await.unwrap().0));
         let mut session = yamux::Connection::new(socket, Default::default(), yamux::Mode::Server);
-        agent.write_all(&[0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 7]).await.unwrap();
+        agent
+            .write_all(&[0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 7])
+            .await
+            .unwrap();
         let mut first_frame = [0; 12];
         tokio::select! {
             read = agent.read_exact(&mut first_frame) => read.map(drop).unwrap(),

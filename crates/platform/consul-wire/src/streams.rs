@@ -22,20 +22,30 @@ pub struct StreamLimits {
 impl Default for StreamLimits {
     fn default() -> StreamLimits {
         let of_server = Arc::new(Semaphore::new(ALL_STREAMS_MAX));
-        StreamLimits { of_server, of_addresses: Mutex::default() }
+        StreamLimits {
+            of_server,
+            of_addresses: Mutex::default(),
+        }
     }
 }
 
 impl StreamLimits {
     /// The limits of a new connection.
     pub fn of_connection(&self, address: IpAddr) -> ConnectionStreams {
-        let mut known = self.of_addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self
+            .of_addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         known.retain(|_, streams| streams.strong_count() > 0);
         let of_address = known.get(&address).and_then(Weak::upgrade);
         let of_address = of_address.unwrap_or_else(|| Semaphore::new(ADDRESS_STREAMS_MAX).into());
         known.insert(address, Arc::downgrade(&of_address));
         let spare = Arc::new(Semaphore::new(SPARE_STREAMS_MAX));
-        ConnectionStreams { of_server: self.of_server.clone(), of_address, spare }
+        ConnectionStreams {
+            of_server: self.of_server.clone(),
+            of_address,
+            spare,
+        }
     }
 }
 
@@ -52,12 +62,20 @@ impl ConnectionStreams {
         let take = |streams: &Arc<Semaphore>| streams.clone().try_acquire_owned().ok();
         let refusal = match (take(&self.of_address), take(&self.of_server)) {
             (Some(own), shared @ Some(_)) => {
-                return Ok(StreamPermit { _own: own, _shared: shared });
+                return Ok(StreamPermit {
+                    _own: own,
+                    _shared: shared,
+                });
             }
             (None, _) => TooManyStreams::OfAddress,
             (_, None) => TooManyStreams::OfServer,
         };
-        take(&self.spare).map(|own| StreamPermit { _own: own, _shared: None }).ok_or(refusal)
+        take(&self.spare)
+            .map(|own| StreamPermit {
+                _own: own,
+                _shared: None,
+            })
+            .ok_or(refusal)
     }
 }
 

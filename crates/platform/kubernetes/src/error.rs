@@ -17,7 +17,11 @@ pub enum KubernetesError {
     Unreachable(#[from] ResponseError),
     /// The message of a 403 names the missing permission.
     #[error("Kubernetes' API server answered {status}: {message:.500}")]
-    Refused { status: u16, message: String, retry_after: Duration },
+    Refused {
+        status: u16,
+        message: String,
+        retry_after: Duration,
+    },
 }
 
 impl KubernetesError {
@@ -36,7 +40,14 @@ impl KubernetesError {
 
     /// True if the options, the credentials or the permissions need a change.
     pub(crate) fn is_mistake(&self) -> bool {
-        matches!(self, Self::Config(_) | Self::Refused { status: 400..=404, .. })
+        matches!(
+            self,
+            Self::Config(_)
+                | Self::Refused {
+                    status: 400..=404,
+                    ..
+                }
+        )
     }
 }
 

@@ -34,7 +34,11 @@ impl<T: Object> Event<T> {
             EventKind::Bookmark => Ok(Event::Bookmark(json::decode(object)?)),
             EventKind::Error => {
                 let Status { code, message } = json::decode(object)?;
-                Err(KubernetesError::Refused { status: code, message, retry_after: Duration::ZERO })
+                Err(KubernetesError::Refused {
+                    status: code,
+                    message,
+                    retry_after: Duration::ZERO,
+                })
             }
         }
     }
@@ -107,7 +111,10 @@ mod tests {
             event
         });
         use Event::{Applied, Bookmark, Deleted};
-        assert!(matches!(events, [Applied(_), Applied(_), Deleted(_), Bookmark(_)]));
+        assert!(matches!(
+            events,
+            [Applied(_), Applied(_), Deleted(_), Bookmark(_)]
+        ));
     }
 
     #[test]
@@ -116,14 +123,20 @@ mod tests {
             "message": "too old", "reason": "Expired", "code": 410}"#;
         let error = decode("ERROR", status).unwrap_err();
         assert!(error.is_expired() && !error.is_mistake());
-        assert_eq!(error.to_string(), "Kubernetes' API server answered 410: too old");
+        assert_eq!(
+            error.to_string(),
+            "Kubernetes' API server answered 410: too old"
+        );
     }
 
     #[test]
     fn a_line_that_is_not_an_event_is_an_error() {
         for line in ["<html>", "{}", r#"{"type": "ADDED", "object": []}"#] {
             let result = Event::<Service>::decode(line.as_bytes());
-            assert!(matches!(result, Err(KubernetesError::Unreachable(_))), "{line}");
+            assert!(
+                matches!(result, Err(KubernetesError::Unreachable(_))),
+                "{line}"
+            );
         }
     }
 

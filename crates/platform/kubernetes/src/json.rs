@@ -7,5 +7,8 @@ use crate::error::ResponseError;
 
 /// A field that is null or missing has its default, and an unknown field is ignored.
 pub(crate) fn decode<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<T, ResponseError> {
-    Ok(decode::from_value(serde_json::from_slice(bytes)?, Unknown::Ignore)?)
+    Ok(decode::from_value(
+        serde_json::from_slice(bytes)?,
+        Unknown::Ignore,
+    )?)
 }

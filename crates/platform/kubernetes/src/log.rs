@@ -28,6 +28,9 @@ impl KubeconfigLog {
 
     /// True if the line is new.
     fn remember(&self, line: &str) -> bool {
-        self.logged.lock().unwrap_or_else(PoisonError::into_inner).insert(line.to_owned())
+        self.logged
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(line.to_owned())
     }
 }

@@ -34,13 +34,20 @@ pub(crate) struct Authenticator {
 
 impl Authenticator {
     pub fn new(user: User, log: KubeconfigLog) -> Authenticator {
-        Authenticator { user, plugin_output: Mutex::default(), log }
+        Authenticator {
+            user,
+            plugin_output: Mutex::default(),
+            log,
+        }
     }
 
     pub async fn login(&self, cluster: &Cluster) -> Result<Login, ConfigError> {
         let (authorization, identity_pem) = (self.read_authorization(), self.read_identity());
         let Some(plugin) = &self.user.plugin else {
-            return Ok(Login { authorization: authorization?, identity_pem: identity_pem? });
+            return Ok(Login {
+                authorization: authorization?,
+                identity_pem: identity_pem?,
+            });
         };
         let login = Login {
             authorization: self.or_skip("tokenFile", authorization),
@@ -64,18 +71,36 @@ impl Authenticator {
             Some(credential) if !credential.expires_soon(Timestamp::now()) => credential,
             _ => output.insert(plugin.run(cluster).await?),
         };
-        let Credential { token, client_certificate_data, client_key_data, .. } = credential;
+        let Credential {
+            token,
+            client_certificate_data,
+            client_key_data,
+            ..
+        } = credential;
         let identity_pem = format!("{client_certificate_data}\n{client_key_data}");
-        Ok(Login { authorization: bearer(token), identity_pem })
+        Ok(Login {
+            authorization: bearer(token),
+            identity_pem,
+        })
     }
 
     fn read_authorization(&self) -> Result<String, ConfigError> {
-        let User { token, token_file, username, password, .. } = &self.user;
+        let User {
+            token,
+            token_file,
+            username,
+            password,
+            ..
+        } = &self.user;
         let of_file = match token_file.read() {
             Err(error) if token.is_empty() => return Err(error),
             result => self.or_skip("tokenFile", result),
         };
-        let token = if of_file.trim().is_empty() { token } else { &of_file };
+        let token = if of_file.trim().is_empty() {
+            token
+        } else {
+            &of_file
+        };
         if token.is_empty() && !username.is_empty() {
             return Ok(format!(
                 "Basic {}",
@@ -86,7 +111,9 @@ impl Authenticator {
     }
 
     fn read_identity(&self) -> Result<String, ConfigError> {
-        let User { certificate, key, .. } = &self.user;
+        let User {
+            certificate, key, ..
+        } = &self.user;
         if !certificate.is_given() {
             return Ok(String::new());
         }
@@ -96,14 +123,21 @@ impl Authenticator {
     /// Empty, with a warning, if the credential cannot be read.
     fn or_skip(&self, key: &'static str, credential: Result<String, ConfigError>) -> String {
         credential.unwrap_or_else(|why| {
-            self.log.warn(&Warning::Unreadable { key, why: why.to_string() });
+            self.log.warn(&Warning::Unreadable {
+                key,
+                why: why.to_string(),
+            });
             String::new()
         })
     }
 }
 
 fn bearer(token: &str) -> String {
-    if token.is_empty() { String::new() } else { format!("Bearer {token}") }
+    if token.is_empty() {
+        String::new()
+    } else {
+        format!("Bearer {token}")
+    }
 }
 
 #[cfg(test)]
@@ -117,7 +151,11 @@ mod tests {
     async fn a_token_file_is_read_for_each_request_in_any_encoding() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let token_file = Content::File(file.path().to_owned());
-        let user = User { token: "inline".to_owned(), token_file, ..User::default() };
+        let user = User {
+            token: "inline".to_owned(),
+            token_file,
+            ..User::default()
+        };
         let authenticator = Authenticator::new(user, KubeconfigLog::default());
         for (content, expected) in [("a\n", "a"), ("\u{feff}b\r\n", "b"), ("", "inline")] {
             fs::write(&file, content).unwrap();
@@ -131,10 +169,23 @@ mod tests {
         let output = tempfile::NamedTempFile::new().unwrap();
         let give = |status: &str| fs::write(&output, format!("{{\"status\": {status}}}")).unwrap();
         let args = vec![output.path().display().to_string()];
-        let plugin = Plugin { command: "cat".to_owned(), args, ..Plugin::default() };
-        let user = User { plugin: Some(plugin), ..User::default() };
+        let plugin = Plugin {
+            command: "cat".to_owned(),
+            args,
+            ..Plugin::default()
+        };
+        let user = User {
+            plugin: Some(plugin),
+            ..User::default()
+        };
         let authenticator = Authenticator::new(user, KubeconfigLog::default());
-        let token = async || authenticator.login(&Cluster::default()).await.unwrap().authorization;
+        let token = async || {
+            authenticator
+                .login(&Cluster::default())
+                .await
+                .unwrap()
+                .authorization
+        };
 
         give(r#"{"token": "first"}"#);
         assert_eq!(token().await, "Bearer first");

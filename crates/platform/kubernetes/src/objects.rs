@@ -79,7 +79,10 @@ pub struct Pod {
 }
 
 impl Object for Pod {
-    const RESOURCE: Resource = Resource { group: "api/v1", name: "pods" };
+    const RESOURCE: Resource = Resource {
+        group: "api/v1",
+        name: "pods",
+    };
 
     fn metadata(&self) -> &Metadata {
         &self.metadata
@@ -137,7 +140,10 @@ pub(crate) struct Service {
 }
 
 impl Object for Service {
-    const RESOURCE: Resource = Resource { group: "api/v1", name: "services" };
+    const RESOURCE: Resource = Resource {
+        group: "api/v1",
+        name: "services",
+    };
 
     fn metadata(&self) -> &Metadata {
         &self.metadata
@@ -168,7 +174,11 @@ pub(crate) enum IpFamily {
 
 impl IpFamily {
     fn of(address: &str) -> IpFamily {
-        if address.contains(':') { IpFamily::V6 } else { IpFamily::V4 }
+        if address.contains(':') {
+            IpFamily::V6
+        } else {
+            IpFamily::V4
+        }
     }
 }
 
@@ -192,9 +202,14 @@ pub(crate) struct ServiceStatus {
 impl ServiceStatus {
     /// Some clouds give a load balancer only a host name.
     pub fn load_balancer_addresses(&self) -> impl Iterator<Item = &str> {
-        self.load_balancer.ingress.iter().filter_map(|Ingress { ip, hostname }| {
-            [ip.as_str(), hostname].into_iter().find(|address| !address.is_empty())
-        })
+        self.load_balancer
+            .ingress
+            .iter()
+            .filter_map(|Ingress { ip, hostname }| {
+                [ip.as_str(), hostname]
+                    .into_iter()
+                    .find(|address| !address.is_empty())
+            })
     }
 }
 
@@ -233,8 +248,10 @@ pub(crate) struct EndpointSlice {
 }
 
 impl Object for EndpointSlice {
-    const RESOURCE: Resource =
-        Resource { group: "apis/discovery.k8s.io/v1", name: "endpointslices" };
+    const RESOURCE: Resource = Resource {
+        group: "apis/discovery.k8s.io/v1",
+        name: "endpointslices",
+    };
 
     fn metadata(&self) -> &Metadata {
         &self.metadata
@@ -255,7 +272,10 @@ impl Endpoint {
     /// An endpoint without the condition is ready. Only its first address has a meaning.
     pub fn ready_address(&self) -> Option<&str> {
         let is_ready = self.conditions.ready.unwrap_or(true);
-        self.addresses.first().filter(|_| is_ready).map(String::as_str)
+        self.addresses
+            .first()
+            .filter(|_| is_ready)
+            .map(String::as_str)
     }
 }
 
@@ -279,7 +299,10 @@ pub(crate) struct Node {
 }
 
 impl Object for Node {
-    const RESOURCE: Resource = Resource { group: "api/v1", name: "nodes" };
+    const RESOURCE: Resource = Resource {
+        group: "api/v1",
+        name: "nodes",
+    };
 
     fn metadata(&self) -> &Metadata {
         &self.metadata
@@ -339,10 +362,22 @@ mod tests {
     #[test]
     fn an_endpoint_is_ready_unless_its_condition_is_false() {
         for (endpoint, expected) in [
-            (r#"{"addresses": ["a", "b"], "conditions": {"ready": true}}"#, Some("a")),
-            (r#"{"addresses": ["a"], "conditions": {"ready": null}}"#, Some("a")),
-            (r#"{"addresses": ["a"], "targetRef": null, "zone": null}"#, Some("a")),
-            (r#"{"addresses": ["a"], "conditions": {"ready": false, "serving": true}}"#, None),
+            (
+                r#"{"addresses": ["a", "b"], "conditions": {"ready": true}}"#,
+                Some("a"),
+            ),
+            (
+                r#"{"addresses": ["a"], "conditions": {"ready": null}}"#,
+                Some("a"),
+            ),
+            (
+                r#"{"addresses": ["a"], "targetRef": null, "zone": null}"#,
+                Some("a"),
+            ),
+            (
+                r#"{"addresses": ["a"], "conditions": {"ready": false, "serving": true}}"#,
+                None,
+            ),
             (r#"{"addresses": []}"#, None),
         ] {
             let decoded: Endpoint = decode(endpoint.as_bytes()).unwrap();
@@ -358,18 +393,27 @@ mod tests {
             "spec": {"ports": [{"port": 80, "targetPort": "http"}]}}"#;
         let service: Service = decode(service).unwrap();
         assert_eq!(service.metadata.annotations.iter().count(), 1);
-        assert_eq!(service.metadata.annotations.get("service-sync"), Some("true"));
+        assert_eq!(
+            service.metadata.annotations.get("service-sync"),
+            Some("true")
+        );
         assert_eq!(service.spec.ports[0].number, 80);
     }
 
     #[test]
     fn an_unknown_phase_is_not_running() {
         for (status, expected) in [
-            (r#"{"phase": "Running", "podIPs": [{"ip": "a"}]}"#, PodPhase::Running),
+            (
+                r#"{"phase": "Running", "podIPs": [{"ip": "a"}]}"#,
+                PodPhase::Running,
+            ),
             (r#"{"phase": "Hibernating"}"#, PodPhase::NotRunning),
             ("{}", PodPhase::NotRunning),
         ] {
-            assert_eq!(decode::<PodStatus>(status.as_bytes()).unwrap().phase, expected);
+            assert_eq!(
+                decode::<PodStatus>(status.as_bytes()).unwrap().phase,
+                expected
+            );
         }
     }
 

@@ -51,22 +51,41 @@ impl Plugin {
     pub async fn run(&self, cluster: &Cluster) -> Result<Credential, ConfigError> {
         let input = self.input(cluster)?;
         let result = self.execute(&input).await;
-        result.map_err(|why| ConfigError::Plugin { name: self.command.clone(), why })
+        result.map_err(|why| ConfigError::Plugin {
+            name: self.command.clone(),
+            why,
+        })
     }
 
     fn input<'a>(&'a self, cluster: &'a Cluster) -> Result<Input<'a>, ConfigError> {
         let wants_cluster = self.provide_cluster_info.is_true();
-        let cluster = wants_cluster.then(|| ClusterInfo::of(cluster)).transpose()?;
-        let spec = InputSpec { interactive: false, cluster };
-        Ok(Input { api_version: &self.api_version, kind: "ExecCredential", spec })
+        let cluster = wants_cluster
+            .then(|| ClusterInfo::of(cluster))
+            .transpose()?;
+        let spec = InputSpec {
+            interactive: false,
+            cluster,
+        };
+        Ok(Input {
+            api_version: &self.api_version,
+            kind: "ExecCredential",
+            spec,
+        })
     }
 
     async fn execute(&self, input: &Input<'_>) -> Result<Credential, PluginError> {
         let mut command = Command::new(self.program());
         command
             .args(&self.args)
-            .envs(self.env.iter().map(|variable| (&variable.name, &variable.value)))
-            .env("KUBERNETES_EXEC_INFO", serde_json::to_string(input).map_err(io::Error::from)?);
+            .envs(
+                self.env
+                    .iter()
+                    .map(|variable| (&variable.name, &variable.value)),
+            )
+            .env(
+                "KUBERNETES_EXEC_INFO",
+                serde_json::to_string(input).map_err(io::Error::from)?,
+            );
         let mut output = Vec::new();
         let take = |part: &[u8]| {
             if output.len() < PLUGIN_OUTPUT_BYTES_MAX {
@@ -222,26 +241,48 @@ mod tests {
     async fn a_missing_plugin_is_reported_with_its_hint() {
         let section = json!({ "command": "./absent", "installHint": "Ask\n  the team.\n" });
         let plugin: Plugin = serde_json::from_value(section).unwrap();
-        let error = plugin.run(&Cluster::default()).await.err().unwrap().to_string();
-        assert_eq!(error, "its plugin \"./absent\" failed: it is not installed: Ask the team.");
+        let error = plugin
+            .run(&Cluster::default())
+            .await
+            .err()
+            .unwrap()
+            .to_string();
+        assert_eq!(
+            error,
+            "its plugin \"./absent\" failed: it is not installed: Ask the team."
+        );
     }
 
     #[tokio::test]
     async fn a_plugin_is_stopped_with_its_children() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pipe");
-        assert!(Command::new("mkfifo").arg(&path).status().await.unwrap().success());
+        assert!(
+            Command::new("mkfifo")
+                .arg(&path)
+                .status()
+                .await
+                .unwrap()
+                .success()
+        );
         let mut pipe = pipe::OpenOptions::new().open_receiver(&path).unwrap();
         let script = format!("(echo; exec sleep 600) > {} & wait", path.display());
         let args = vec!["-c".to_owned(), script];
-        let plugin = Plugin { command: "sh".to_owned(), args, ..Plugin::default() };
+        let plugin = Plugin {
+            command: "sh".to_owned(),
+            args,
+            ..Plugin::default()
+        };
         let cluster = Cluster::default();
         tokio::select! {
             _ = plugin.run(&cluster) => panic!("the plugin has ended"),
             started = pipe.read_u8() => assert_eq!(started.unwrap(), b'\n'),
         }
         let mut rest = Vec::new();
-        timeout(PLUGIN_TIME_MAX, pipe.read_to_end(&mut rest)).await.unwrap().unwrap();
+        timeout(PLUGIN_TIME_MAX, pipe.read_to_end(&mut rest))
+            .await
+            .unwrap()
+            .unwrap();
     }
 
     #[tokio::test]
@@ -249,12 +290,22 @@ mod tests {
         for (script, expected) in [
             ("echo secret; exit 3", "exit status: 3"),
             ("echo secret", "its output is not an ExecCredential"),
-            ("echo '{\"status\": null}'", "its output is not an ExecCredential"),
+            (
+                "echo '{\"status\": null}'",
+                "its output is not an ExecCredential",
+            ),
         ] {
             let args = vec!["-c".to_owned(), script.to_owned()];
-            let plugin = Plugin { command: "sh".to_owned(), args, ..Plugin::default() };
+            let plugin = Plugin {
+                command: "sh".to_owned(),
+                args,
+                ..Plugin::default()
+            };
             let error = plugin.run(&Cluster::default()).await.err().unwrap();
-            assert_eq!(error.to_string(), format!("its plugin \"sh\" failed: {expected}"));
+            assert_eq!(
+                error.to_string(),
+                format!("its plugin \"sh\" failed: {expected}")
+            );
         }
     }
 }

@@ -33,8 +33,10 @@ impl Selection<'_> {
     /// The path and the query of a request for these objects.
     pub(crate) fn target(&self, resource: Resource, parameters: &[(&str, &str)]) -> String {
         let Resource { group, name } = resource;
-        let selectors =
-            [("labelSelector", self.label_selector), ("fieldSelector", self.field_selector)];
+        let selectors = [
+            ("labelSelector", self.label_selector),
+            ("fieldSelector", self.field_selector),
+        ];
         let query = query(&[parameters, &selectors].concat());
         match self.namespace {
             "" => format!("/{group}/{name}?{query}"),
@@ -69,7 +71,9 @@ pub(crate) async fn send(
         config.into()
     };
     let opening = outside::open(build(cluster, login, headers, target)?, tls);
-    let opened = timeout(RESPONSE_TIME_MAX, opening).await.map_err(ResponseError::Timeout)?;
+    let opened = timeout(RESPONSE_TIME_MAX, opening)
+        .await
+        .map_err(ResponseError::Timeout)?;
     let exchange = opened.map_err(ResponseError::Connection)?;
     if exchange.response.status().is_success() {
         Ok(exchange)
@@ -80,9 +84,14 @@ pub(crate) async fn send(
 
 pub(crate) async fn read_body(exchange: Exchange) -> Result<Bytes, ResponseError> {
     // The connection closes when its driver is dropped.
-    let Exchange { response, driver: _driver } = exchange;
+    let Exchange {
+        response,
+        driver: _driver,
+    } = exchange;
     let reading = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
-    let body = timeout(RESPONSE_TIME_MAX, reading).await?.map_err(ResponseError::Connection)?;
+    let body = timeout(RESPONSE_TIME_MAX, reading)
+        .await?
+        .map_err(ResponseError::Connection)?;
     Ok(body.to_bytes())
 }
 
@@ -93,7 +102,11 @@ fn build(
     target: &str,
 ) -> Result<Request<Full<Bytes>>, ConfigError> {
     let server = cluster.server.trim_end_matches('/');
-    let scheme = if server.contains("://") { "" } else { "https://" };
+    let scheme = if server.contains("://") {
+        ""
+    } else {
+        "https://"
+    };
     let route = Route {
         server_name: cluster.tls_server_name.clone(),
         proxy_url: cluster.proxy_url.clone(),
@@ -115,5 +128,9 @@ async fn refusal(exchange: Exchange) -> KubernetesError {
     // A proxy in front of the server may answer with something other than a `Status`.
     let body = read_body(exchange).await.unwrap_or_default();
     let Status { message, .. } = json::decode(&body).unwrap_or_default();
-    KubernetesError::Refused { status, message, retry_after }
+    KubernetesError::Refused {
+        status,
+        message,
+        retry_after,
+    }
 }

@@ -24,9 +24,15 @@ struct Bare {
 
 /// Serves until the process is killed, with as many threads as a measured server.
 pub fn serve(address: SocketAddr, bytes: usize) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()?;
     let body = Bytes::from(vec![b'v'; bytes]);
-    let bare = Arc::new(Bare { body, index: AtomicU64::new(1), changed: Notify::new() });
+    let bare = Arc::new(Bare {
+        body,
+        index: AtomicU64::new(1),
+        changed: Notify::new(),
+    });
     runtime.block_on(async move {
         let listener = TcpListener::bind(address).await?;
         loop {
@@ -53,11 +59,17 @@ async fn answer(
     if head.method == Method::PUT {
         bare.index.fetch_add(1, Ordering::Relaxed);
         bare.changed.notify_waiters();
-    } else if head.uri.query().is_some_and(|query| query.contains("index=")) {
+    } else if head
+        .uri
+        .query()
+        .is_some_and(|query| query.contains("index="))
+    {
         bare.changed.notified().await;
     }
     let mut response = Response::new(Full::new(bare.body.clone()));
     let index = bare.index.load(Ordering::Relaxed);
-    response.headers_mut().insert("x-consul-index", index.into());
+    response
+        .headers_mut()
+        .insert("x-consul-index", index.into());
     Ok(response)
 }

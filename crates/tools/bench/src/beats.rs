@@ -25,14 +25,20 @@ impl Beats {
         }
         let (mut late, mut drifts) = (Vec::new(), Vec::new());
         for times in of_check.values() {
-            let (Some(first), Some(last)) = (times.first(), times.last()) else { continue };
+            let (Some(first), Some(last)) = (times.first(), times.last()) else {
+                continue;
+            };
             let beat = |at: &Duration| {
                 let since = at.saturating_sub(*first).as_secs_f64();
                 (since / INTERVAL.as_secs_f64()).round() * INTERVAL.as_secs_f64()
             };
             let offset = |at: &Duration| at.as_secs_f64() - first.as_secs_f64() - beat(at);
             let earliest = times.iter().map(offset).fold(f64::INFINITY, f64::min);
-            late.extend(times.iter().map(|at| Duration::from_secs_f64(offset(at) - earliest)));
+            late.extend(
+                times
+                    .iter()
+                    .map(|at| Duration::from_secs_f64(offset(at) - earliest)),
+            );
             let minutes = last.saturating_sub(*first).as_secs_f64() / 60.0;
             if minutes > 0.0 {
                 drifts.push(offset(last) * 1e3 / minutes);
@@ -41,7 +47,11 @@ impl Beats {
         late.sort_unstable();
         drifts.sort_unstable_by(f64::total_cmp);
         let drift_ms = drifts.get(drifts.len() / 2).copied().unwrap_or_default();
-        Beats { count: late.len(), late, drift_ms }
+        Beats {
+            count: late.len(),
+            late,
+            drift_ms,
+        }
     }
 
     /// The lateness that this part of the probes, from 0 to 1, does not exceed.
@@ -53,7 +63,9 @@ impl Beats {
             reason = "an index below the number of probes"
         )]
         let at = (self.late.len().saturating_sub(1) as f64 * part) as usize;
-        self.late.get(at).map_or(0.0, |late| late.as_secs_f64() * 1e3)
+        self.late
+            .get(at)
+            .map_or(0.0, |late| late.as_secs_f64() * 1e3)
     }
 }
 
@@ -64,7 +76,13 @@ mod tests {
     #[test]
     fn lateness_counts_from_the_earliest_beat_and_drift_by_the_minute() {
         let at = |ms: u64| ("/good/1".to_owned(), Duration::from_millis(ms));
-        let seen = [at(3_007), at(13_000), at(23_050), at(33_007), ("/hang/2".into(), INTERVAL)];
+        let seen = [
+            at(3_007),
+            at(13_000),
+            at(23_050),
+            at(33_007),
+            ("/hang/2".into(), INTERVAL),
+        ];
         let beats = Beats::of(&seen);
         assert_eq!(beats.count, 4);
         let late: Vec<u128> = beats.late.iter().map(Duration::as_millis).collect();

@@ -15,7 +15,10 @@ struct Progress<Batch> {
 
 impl<Batch> Commits<Batch> {
     pub fn new(processes: usize) -> Self {
-        Self(Mutex::new(Progress { synced: vec![0; processes], waiting: VecDeque::new() }))
+        Self(Mutex::new(Progress {
+            synced: vec![0; processes],
+            waiting: VecDeque::new(),
+        }))
     }
 
     /// Adds the next batch, before any process gets it.

@@ -22,8 +22,11 @@ impl Fleet {
     pub fn start(count: usize, servers: &[SocketAddr], tls: Arc<PortTls>) -> Fleet {
         let mut cluster = OwnCluster::default();
         cluster.servers.extend(servers);
-        let (tls, cluster, mut tasks) =
-            (watch::Sender::new(tls), watch::Sender::new(cluster), JoinSet::new());
+        let (tls, cluster, mut tasks) = (
+            watch::Sender::new(tls),
+            watch::Sender::new(cluster),
+            JoinSet::new(),
+        );
         let agent = |number| {
             let (keyring, members) = (watch::Sender::default(), watch::Sender::default());
             let config = ClientAgentConfig {
@@ -45,6 +48,10 @@ impl Fleet {
             agent
         };
         let agents = (0..count).map(agent).collect();
-        Fleet { agents, _settings: (tls, cluster), _tasks: tasks }
+        Fleet {
+            agents,
+            _settings: (tls, cluster),
+            _tasks: tasks,
+        }
     }
 }

@@ -45,7 +45,9 @@ impl Load {
             reason = "an index below the number of latencies"
         )]
         let at = (self.latencies.len().saturating_sub(1) as f64 * part) as usize;
-        self.latencies.get(at).map_or(0.0, |latency| latency.as_secs_f64() * 1e6)
+        self.latencies
+            .get(at)
+            .map_or(0.0, |latency| latency.as_secs_f64() * 1e6)
     }
 }
 
@@ -97,7 +99,13 @@ pub async fn run_on(
     let started = Instant::now();
     let mut clients = JoinSet::new();
     for connection in open {
-        clients.spawn(one_client(connection, started, until, next.clone(), request.clone()));
+        clients.spawn(one_client(
+            connection,
+            started,
+            until,
+            next.clone(),
+            request.clone(),
+        ));
     }
     let mut load = Load::default();
     while let Some(done) = clients.join_next().await {

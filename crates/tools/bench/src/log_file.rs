@@ -24,7 +24,12 @@ impl LogFile {
             file.write_all_at(&[0; PAGE_BYTES], offset)?;
         }
         sync_all(&file)?;
-        Ok(Self { file, capacity_bytes, offset: 0, synced_bytes: 0 })
+        Ok(Self {
+            file,
+            capacity_bytes,
+            offset: 0,
+            synced_bytes: 0,
+        })
     }
 
     /// Writes the bytes, and syncs them.

@@ -13,14 +13,20 @@ pub fn size_in_bytes(program: &Path) -> Result<u32> {
         .arg(program)
         .output()
         .context("measuring the machine code needs `size`: install binutils")?;
-    ensure!(output.status.success(), "size: {}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "size: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     text_section_bytes(&String::from_utf8_lossy(&output.stdout))
         .with_context(|| format!("{} has no .text section", program.display()))
 }
 
 /// Each line of the listing has the name of a section, its size and its address.
 fn text_section_bytes(listing: &str) -> Option<u32> {
-    let columns = listing.lines().find_map(|line| line.strip_prefix(".text "))?;
+    let columns = listing
+        .lines()
+        .find_map(|line| line.strip_prefix(".text "))?;
     columns.split_whitespace().next()?.parse().ok()
 }
 

@@ -2,7 +2,11 @@
 //! with bodies of the same size, or syncs them to disk, with the same client, in the same run. It
 //! prints figures and does not judge them. Not shipped. docs/benchmarks.md shows its results.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a tool tells its user"
+)]
 
 mod bare;
 mod cases;
@@ -25,7 +29,10 @@ use tribune_bench::report::Report;
 use self::cases::{CASES, NAMED_CASES, SINGLE_ROUND};
 
 #[derive(Parser)]
-#[command(name = "tribune-bench", about = "Benchmarks that print medians and ratios")]
+#[command(
+    name = "tribune-bench",
+    about = "Benchmarks that print medians and ratios"
+)]
 struct Bench {
     #[command(subcommand)]
     what: What,
@@ -112,7 +119,11 @@ fn main() -> ExitCode {
     let done = match Bench::parse().what {
         What::Run(options) => run(options),
         What::Bare { address, bytes } => bare::serve(address, bytes),
-        What::Floor { address, file, followers } => floor::lead(address, &file, &followers),
+        What::Floor {
+            address,
+            file,
+            followers,
+        } => floor::lead(address, &file, &followers),
         What::Follower { address, file } => floor::follow(address, &file),
         What::Target { address } => target::serve(address),
     };
@@ -137,12 +148,16 @@ fn run(mut options: Options) -> Result<()> {
         .output()
         .with_context(|| format!("cannot run {}", options.program.display()))?;
     // The client has one thread, so that it leaves a core to the servers.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     if options.counts {
         return runtime.block_on(counts::run(&options));
     }
     let is_named = |name: &str| options.only.iter().any(|part| name.contains(part.as_str()));
-    let chosen = CASES.iter().filter(|case| options.only.is_empty() || is_named(case.name));
+    let chosen = CASES
+        .iter()
+        .filter(|case| options.only.is_empty() || is_named(case.name));
     let named = NAMED_CASES.iter().filter(|case| is_named(case.name));
     let chosen: Vec<_> = chosen.chain(named).collect();
     if chosen.is_empty() {
@@ -151,7 +166,10 @@ fn run(mut options: Options) -> Result<()> {
 
     let mut report = Report::default();
     for round in 0..options.rounds {
-        for case in chosen.iter().filter(|case| round == 0 || !SINGLE_ROUND.contains(&case.name)) {
+        for case in chosen
+            .iter()
+            .filter(|case| round == 0 || !SINGLE_ROUND.contains(&case.name))
+        {
             eprintln!("round {} of {}: {}", round + 1, options.rounds, case.name);
             runtime.block_on((case.run)(&options, &mut report))?;
         }

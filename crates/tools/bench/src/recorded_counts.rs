@@ -21,7 +21,10 @@ pub struct Counts {
 /// Describes the counts that are too far above their record.
 pub fn growth(recorded: &str, path: &str, counts: &Counts) -> Result<Vec<String>> {
     let words = record(recorded, path);
-    ensure!(words.len() > 4, "counts.txt needs three counts and a reason for {path}");
+    ensure!(
+        words.len() > 4,
+        "counts.txt needs three counts and a reason for {path}"
+    );
     let mut grown = Vec::new();
     for (name, now, before) in [
         ("instructions", counts.instructions, words[1]),
@@ -29,7 +32,9 @@ pub fn growth(recorded: &str, path: &str, counts: &Counts) -> Result<Vec<String>
         ("system calls", counts.system_calls, words[3]),
     ] {
         if before != "-" && now > before.parse::<f64>()? * GROWTH_MAX {
-            grown.push(format!("the {name} of {path} have grown from {before} to {now:.1}"));
+            grown.push(format!(
+                "the {name} of {path} have grown from {before} to {now:.1}"
+            ));
         }
     }
     Ok(grown)
@@ -38,17 +43,24 @@ pub fn growth(recorded: &str, path: &str, counts: &Counts) -> Result<Vec<String>
 /// Describes the size of the machine code, if it is too far above its record.
 pub fn code_growth(recorded: &str, bytes: u32) -> Result<Option<String>> {
     let words = record(recorded, MACHINE_CODE);
-    ensure!(words.len() > 2, "counts.txt needs a size and a reason for {MACHINE_CODE}");
+    ensure!(
+        words.len() > 2,
+        "counts.txt needs a size and a reason for {MACHINE_CODE}"
+    );
     let before: f64 = words[1].parse()?;
     if f64::from(bytes) <= before * GROWTH_MAX {
         return Ok(None);
     }
-    Ok(Some(format!("the machine code has grown from {before} to {bytes} bytes")))
+    Ok(Some(format!(
+        "the machine code has grown from {before} to {bytes} bytes"
+    )))
 }
 
 /// The words of the line that starts with this name.
 fn record<'a>(recorded: &'a str, name: &str) -> Vec<&'a str> {
-    let line = recorded.lines().find(|line| line.split(' ').next() == Some(name));
+    let line = recorded
+        .lines()
+        .find(|line| line.split(' ').next() == Some(name));
     line.unwrap_or_default().split_whitespace().collect()
 }
 
@@ -58,16 +70,29 @@ mod tests {
 
     #[test]
     fn a_count_may_grow_by_five_percent_and_needs_a_reason() {
-        let counts = Counts { instructions: 1050.0, allocations: 11.0, ..Counts::default() };
+        let counts = Counts {
+            instructions: 1050.0,
+            allocations: 11.0,
+            ..Counts::default()
+        };
         let grown = |recorded| growth(recorded, "get", &counts).map(|all| all.len()).ok();
-        let records = ["get 1000 11 - why", "get 999 10 - why", "get - 10 3 why", "get 1000 11 3"];
+        let records = [
+            "get 1000 11 - why",
+            "get 999 10 - why",
+            "get - 10 3 why",
+            "get 1000 11 3",
+        ];
         assert_eq!(records.map(grown), [Some(0), Some(2), Some(1), None]);
     }
 
     #[test]
     fn the_machine_code_may_grow_by_five_percent_and_needs_a_reason() {
         assert_eq!(code_growth("machine-code 1000 why", 1050).unwrap(), None);
-        assert!(code_growth("machine-code 1000 why", 1051).unwrap().is_some());
+        assert!(
+            code_growth("machine-code 1000 why", 1051)
+                .unwrap()
+                .is_some()
+        );
         assert!(code_growth("machine-code 1000", 1000).is_err());
         assert_eq!(code_growth(RECORDED, 1).unwrap(), None);
     }

@@ -12,7 +12,11 @@ impl Report {
     /// Adds one figure of a round.
     pub fn note(&mut self, name: impl Into<String>, unit: &'static str, figure: f64) {
         let name = name.into();
-        match self.rows.iter_mut().find(|(row_name, ..)| *row_name == name) {
+        match self
+            .rows
+            .iter_mut()
+            .find(|(row_name, ..)| *row_name == name)
+        {
             Some((_, _, figures)) => figures.push(figure),
             None => self.rows.push((name, unit, vec![figure])),
         }
@@ -20,7 +24,12 @@ impl Report {
 
     /// Adds the ratio of two figures of this round.
     pub fn note_ratio(&mut self, name: &str, of: &str, to: &str) {
-        let last = |name| self.rows.iter().find(|row| row.0 == name).and_then(|row| row.2.last());
+        let last = |name| {
+            self.rows
+                .iter()
+                .find(|row| row.0 == name)
+                .and_then(|row| row.2.last())
+        };
         if let Some((of, to)) = last(of).zip(last(to)) {
             self.note(name, "x", of / to);
         }
@@ -72,7 +81,13 @@ mod tests {
         report.note("ratio", "x", 0.5);
         report.note("ratio", "x", 0.7);
         let table = report.table();
-        assert!(table.contains("| puts | 3.00 /s | 1.00 - 200 | 3 |"), "{table}");
-        assert!(table.contains("| ratio | 0.60 x | 0.50 - 0.70 | 2 |"), "{table}");
+        assert!(
+            table.contains("| puts | 3.00 /s | 1.00 - 200 | 3 |"),
+            "{table}"
+        );
+        assert!(
+            table.contains("| ratio | 0.60 x | 0.50 - 0.70 | 2 |"),
+            "{table}"
+        );
     }
 }

@@ -30,10 +30,15 @@ impl Samples {
 
     /// The cost of one operation, in the count that `count` selects.
     fn cost(&self, count: fn(&Counts) -> f64) -> f64 {
-        let idle_rates = self.idle_periods.iter().map(|idle| count(idle) / idle.seconds);
+        let idle_rates = self
+            .idle_periods
+            .iter()
+            .map(|idle| count(idle) / idle.seconds);
         let idle_per_second = minimum(idle_rates);
-        let batch_costs =
-            self.batches.iter().map(|batch| count(batch) - idle_per_second * batch.seconds);
+        let batch_costs = self
+            .batches
+            .iter()
+            .map(|batch| count(batch) - idle_per_second * batch.seconds);
         minimum(batch_costs) / f64::from(self.batch_operations)
     }
 }
@@ -59,7 +64,11 @@ mod tests {
         let batch = 10.0 * OPERATION;
         let samples = Samples {
             batch_operations: 10,
-            batches: vec![period(1.0, batch + JOB), period(3.0, batch), period(2.0, batch + JOB)],
+            batches: vec![
+                period(1.0, batch + JOB),
+                period(3.0, batch),
+                period(2.0, batch + JOB),
+            ],
             idle_periods: vec![period(1.0, JOB), period(2.0, 0.0), period(1.0, JOB)],
         };
         let measured = samples.per_operation().instructions;

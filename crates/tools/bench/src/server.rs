@@ -52,7 +52,12 @@ impl Server {
             .collect::<Result<Vec<_>>>()?;
         let ready = |mut agent: Agent| {
             let ready = agent.first_write()?;
-            Ok(Self { process: agent.process, http: agent.http, ready, agent: None })
+            Ok(Self {
+                process: agent.process,
+                http: agent.http,
+                ready,
+                agent: None,
+            })
         };
         agents.into_iter().map(ready).collect()
     }
@@ -68,7 +73,12 @@ impl Server {
         let mut agent = command.spawn()?;
         let ready = agent.first_write()?;
         let (process, http) = (agent.process, agent.http);
-        Ok(Self { process, http, ready, agent: Some((command, folder)) })
+        Ok(Self {
+            process,
+            http,
+            ready,
+            agent: Some((command, folder)),
+        })
     }
 
     /// Starts this program as the bare server, with bodies of this size.
@@ -97,7 +107,9 @@ impl Server {
     fn own(role: &str, address: &str, arguments: &[&str]) -> Result<Self> {
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let mut run = command(std::env::current_exe()?);
-        run.arg(role).arg(format!("{address}:{}", http.port())).args(arguments);
+        run.arg(role)
+            .arg(format!("{address}:{}", http.port()))
+            .args(arguments);
         Self::start(role, &mut run, http)
     }
 
@@ -108,7 +120,12 @@ impl Server {
             process.check_running()?;
             http::Connection::open(http).map(drop)
         })?;
-        Ok(Self { process, http, ready, agent: None })
+        Ok(Self {
+            process,
+            http,
+            ready,
+            agent: None,
+        })
     }
 
     /// Ends the program with a signal that lets it complete its requests.
@@ -145,7 +162,11 @@ impl Server {
 /// In the build directory: the one for temporary files may be in memory, where syncs are free.
 pub fn data_directory() -> Result<TempDir> {
     let own_program = std::env::current_exe()?;
-    Ok(TempDir::new_in(own_program.parent().context("a program without a directory")?)?)
+    Ok(TempDir::new_in(
+        own_program
+            .parent()
+            .context("a program without a directory")?,
+    )?)
 }
 
 /// How often the living threads of a process have slept.

@@ -16,7 +16,9 @@ type Seen = Mutex<Vec<(String, Duration)>>;
 
 /// Serves until the process is killed.
 pub fn serve(address: SocketAddr) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     runtime.block_on(async move {
         let socket = TcpSocket::new_v4()?;
         socket.set_reuseaddr(true)?;
@@ -49,13 +51,19 @@ async fn answer(
         return show(stream, seen).await;
     }
     let kind = path.split('/').nth(1).unwrap_or_default().to_owned();
-    seen.lock().unwrap_or_else(PoisonError::into_inner).push((path.clone(), at));
+    seen.lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .push((path.clone(), at));
     match kind.as_str() {
         "hang" => {
             // Until the client closes the connection.
             while stream.read(&mut bytes).await? > 0 {}
         }
-        "noise" => stream.write_all(b"\x16\x03\x01 SSH-2.0-noise \xff\xfe\r\n\r\n").await?,
+        "noise" => {
+            stream
+                .write_all(b"\x16\x03\x01 SSH-2.0-noise \xff\xfe\r\n\r\n")
+                .await?
+        }
         "headers" => {
             stream.write_all(b"HTTP/1.1 200 OK\r\n").await?;
             let headers = format!("X-Endless: {}\r\n", "x".repeat(HEADER_BYTES)).repeat(16);

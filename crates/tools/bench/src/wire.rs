@@ -34,12 +34,22 @@ pub struct Answer {
 impl Connection {
     pub async fn open(to: SocketAddr) -> Result<Self> {
         let stream = Either::Left(connect(to).await?);
-        Ok(Connection { stream, buffer: Vec::with_capacity(READ_BYTES) })
+        Ok(Connection {
+            stream,
+            buffer: Vec::with_capacity(READ_BYTES),
+        })
     }
 
     pub async fn open_tls(to: SocketAddr, tls: &TlsConnector, name: &'static str) -> Result<Self> {
-        let stream = Either::Right(tls.connect(name.try_into()?, connect(to).await?).await?.into());
-        Ok(Connection { stream, buffer: Vec::with_capacity(READ_BYTES) })
+        let stream = Either::Right(
+            tls.connect(name.try_into()?, connect(to).await?)
+                .await?
+                .into(),
+        );
+        Ok(Connection {
+            stream,
+            buffer: Vec::with_capacity(READ_BYTES),
+        })
     }
 
     /// Sends a request and reads its answer.
@@ -68,7 +78,10 @@ impl Connection {
         while self.buffer.len() < body.end {
             self.more().await?;
         }
-        Ok(Answer { body: self.buffer.split_off(body.start), ..answer })
+        Ok(Answer {
+            body: self.buffer.split_off(body.start),
+            ..answer
+        })
     }
 
     /// Reads a whole answer, but keeps only the start of its body. Memory for all of a long one
@@ -82,7 +95,10 @@ impl Connection {
             self.more().await?;
             received += self.buffer.len();
         }
-        Ok(Answer { body: start, ..answer })
+        Ok(Answer {
+            body: start,
+            ..answer
+        })
     }
 
     /// The next answer without its body, and where the body lies from the start of the buffer.
@@ -120,14 +136,23 @@ impl Connection {
         let header = |name: &str| {
             text.lines().find_map(|line| {
                 let (header, value) = line.split_once(':')?;
-                header.eq_ignore_ascii_case(name).then(|| value.trim().parse::<u64>().ok())?
+                header
+                    .eq_ignore_ascii_case(name)
+                    .then(|| value.trim().parse::<u64>().ok())?
             })
         };
         let status = text.get(9..12).and_then(|status| status.parse().ok());
         let (status, index) = (status.context("no status")?, header("x-consul-index"));
-        let closes = text.lines().any(|line| line.eq_ignore_ascii_case("connection: close"));
+        let closes = text
+            .lines()
+            .any(|line| line.eq_ignore_ascii_case("connection: close"));
         let length = header("content-length").context("an answer without its length")?;
-        let answer = Answer { status, index: index.unwrap_or_default(), closes, body: Vec::new() };
+        let answer = Answer {
+            status,
+            index: index.unwrap_or_default(),
+            closes,
+            body: Vec::new(),
+        };
         Ok((answer, head..head + usize::try_from(length)?))
     }
 
@@ -144,7 +169,11 @@ impl Answer {
     /// The answer, or an error with the server's text if the status is not 200.
     pub fn good(self) -> Result<Self> {
         if self.status != 200 {
-            bail!("status {}: {}", self.status, String::from_utf8_lossy(&self.body));
+            bail!(
+                "status {}: {}",
+                self.status,
+                String::from_utf8_lossy(&self.body)
+            );
         }
         Ok(self)
     }
@@ -158,12 +187,16 @@ async fn connect(to: SocketAddr) -> Result<TcpStream> {
 
 /// Its host and its path.
 fn split_url(url: &str) -> Option<(&str, &str)> {
-    let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"))?;
+    let rest = url
+        .strip_prefix("http://")
+        .or_else(|| url.strip_prefix("https://"))?;
     rest.split_at_checked(rest.find('/')?)
 }
 
 fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
-    bytes.windows(wanted.len()).position(|window| window == wanted)
+    bytes
+        .windows(wanted.len())
+        .position(|window| window == wanted)
 }
 
 /// One read of this size gets most answers completely.

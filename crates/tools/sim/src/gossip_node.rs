@@ -50,9 +50,15 @@ pub fn tags(
     extra_tags: impl IntoIterator<Item = (&'static str, String)>,
 ) -> Tags {
     let id = uuid::Uuid::from_u128(id).to_string();
-    let common = [("dc", DATACENTER.to_owned()), (agents::ROLE, role.to_owned()), ("id", id)];
+    let common = [
+        ("dc", DATACENTER.to_owned()),
+        (agents::ROLE, role.to_owned()),
+        ("id", id),
+    ];
     let all = common.into_iter().chain(extra_tags);
-    let all = all.map(|(name, value)| (name.to_owned(), value)).collect_map();
+    let all = all
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect_map();
     Tags::new(&all).unwrap_or_default()
 }
 
@@ -64,12 +70,27 @@ impl Node {
         now: Duration,
         seed: [u8; 32],
     ) -> Option<Node> {
-        let Description { name, address, tags } = description;
+        let Description {
+            name,
+            address,
+            tags,
+        } = description;
         let (label, timing) = (DEFAULT_LABEL.to_owned(), Timing::default());
-        let (tag_rules, keyring, allowed_networks) =
-            (agents::TAG_RULES, Default::default(), AllowedNetworks::default());
-        let config =
-            PoolConfig { name, address, tags, label, keyring, tag_rules, allowed_networks, timing };
+        let (tag_rules, keyring, allowed_networks) = (
+            agents::TAG_RULES,
+            Default::default(),
+            AllowedNetworks::default(),
+        );
+        let config = PoolConfig {
+            name,
+            address,
+            tags,
+            label,
+            keyring,
+            tag_rules,
+            allowed_networks,
+            timing,
+        };
         let pool = Pool::new(config, clock, seed).ok()?;
         Some(Node {
             pool,
@@ -85,7 +106,11 @@ impl Node {
     pub fn step(&mut self, clock: Duration, input: Input) -> Vec<Effect> {
         let effects = self.pool.step(clock, input);
         self.knows_pool |= effects.contains(&Effect::KnowsPool);
-        self.servers.take_if(|_| effects.iter().any(|effect| matches!(effect, Effect::Member(..))));
+        self.servers.take_if(|_| {
+            effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::Member(..)))
+        });
         effects
     }
 
@@ -103,7 +128,10 @@ impl Node {
             Some(Effect::Answer(answer)) => answer,
             _ => None,
         };
-        (answer.ok_or_else(|| "the connection was closed".to_owned()), effects)
+        (
+            answer.ok_or_else(|| "the connection was closed".to_owned()),
+            effects,
+        )
     }
 
     /// True if a tick is due, and no earlier one has replaced it.
@@ -151,6 +179,9 @@ impl Node {
 
     /// The members, as this process knows them.
     pub fn members(&self) -> Members {
-        self.pool.members().map(|member| (member.name.clone(), member.clone())).collect()
+        self.pool
+            .members()
+            .map(|member| (member.name.clone(), member.clone()))
+            .collect()
     }
 }

@@ -6,7 +6,11 @@
 //! uses events. [`server`], [`pool`], [`feed`], [`push`], [`federation`], [`mesh`], [`roots`]
 //! and [`agent`] contain the kinds of world, the other modules serve all. See docs/simulation.md.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a tool tells its user"
+)]
 
 pub mod agent;
 pub mod federation;

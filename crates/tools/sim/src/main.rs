@@ -1,7 +1,11 @@
 //! The program of the simulator. Only this file and its modules read a real clock, to limit the
 //! real time.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a tool tells its user"
+)]
 
 mod program;
 

@@ -69,7 +69,10 @@ impl<E> Queue<E> {
         });
         self.slots[slot] = Some(event);
         let time_ns = time.max(self.now).as_nanos().min(u64::MAX.into());
-        self.order.push(Place { rank: time_ns << u64::BITS | u128::from(self.next), slot });
+        self.order.push(Place {
+            rank: time_ns << u64::BITS | u128::from(self.next),
+            slot,
+        });
     }
 
     /// Removes the next event and advances the time to it.

@@ -32,13 +32,21 @@ pub fn summary(world: WorldName, stats: &Stats, violations: u64) -> String {
     for (name, count) in stats.groups() {
         line(format_args!("  of them {name:<16} {:>3} %", percent(count)));
     }
-    for (name, count) in stats.counts.iter().filter(|(name, _)| name.starts_with(OF_THEM)) {
+    for (name, count) in stats
+        .counts
+        .iter()
+        .filter(|(name, _)| name.starts_with(OF_THEM))
+    {
         line(format_args!("  {name:<24} {:>3} %", percent(*count)));
     }
     for (name, count) in &stats.operations {
         line(format_args!("  {name:<30} {count:>10}"));
     }
-    for (name, count) in stats.counts.iter().filter(|(name, _)| !name.starts_with(OF_THEM)) {
+    for (name, count) in stats
+        .counts
+        .iter()
+        .filter(|(name, _)| !name.starts_with(OF_THEM))
+    {
         line(format_args!("{name:<32} {count:>10}"));
     }
     let middle = match world {
@@ -50,7 +58,9 @@ pub fn summary(world: WorldName, stats: &Stats, violations: u64) -> String {
         WorldName::Roots => "during a rotation",
         WorldName::Push => "during a rollout",
     };
-    line(format_args!("faults with an effect                     in all  {middle}"));
+    line(format_args!(
+        "faults with an effect                     in all  {middle}"
+    ));
     for (name, (all, during)) in &stats.faults {
         line(format_args!("  {name:<36} {all:>9} {during:>9}"));
     }
@@ -64,8 +74,11 @@ pub fn failure(finished: &WorldResult, replay: &str) -> (String, Duration) {
         return (String::new(), Duration::ZERO);
     };
     let mut text = String::new();
-    let _ =
-        writeln!(text, "seed {} broke the rule \"{}\" at {at:?}", finished.seed, violation.rule);
+    let _ = writeln!(
+        text,
+        "seed {} broke the rule \"{}\" at {at:?}",
+        finished.seed, violation.rule
+    );
     let _ = writeln!(text, "  {}", violation.what);
     for (name, bytes) in &finished.files {
         let _ = writeln!(text, "  file {name} of {bytes} bytes");

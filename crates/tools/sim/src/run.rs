@@ -42,9 +42,11 @@ pub fn run(world: WorldName, seed: u64, scale: Scale, print_from: Option<Duratio
             };
             finish(server::world::World::new(setup), seed, print_from)
         }
-        WorldName::Pool => {
-            finish(pool::world::World::new(pool::setup::Setup::new(seed, scale)), seed, print_from)
-        }
+        WorldName::Pool => finish(
+            pool::world::World::new(pool::setup::Setup::new(seed, scale)),
+            seed,
+            print_from,
+        ),
         WorldName::Feed => finish(feed::world::World::new(seed, scale), seed, print_from),
         WorldName::Push => finish(push::world::World::new(seed, scale), seed, print_from),
         WorldName::Federation => finish(federation::setup::world(seed, scale), seed, print_from),
@@ -62,13 +64,28 @@ fn finish(mut world: impl Simulated, seed: u64, print_from: Option<Duration>) ->
     // A failed assertion in the code under test counts as a broken rule.
     let result = catch_unwind(AssertUnwindSafe(|| world.run())).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
-        Err(Violation { rule: "no assertion breaks", what: text.to_owned() })
+        let text = text
+            .or_else(|| panic.downcast_ref::<&str>().copied())
+            .unwrap_or("a panic");
+        Err(Violation {
+            rule: "no assertion breaks",
+            what: text.to_owned(),
+        })
     });
     let now = world.now();
     world.stats().simulated = now;
     let violation = result.err().map(|violation| (now, violation));
-    let files = if violation.is_some() { world.files() } else { Vec::new() };
+    let files = if violation.is_some() {
+        world.files()
+    } else {
+        Vec::new()
+    };
     let trace = world.trace().hash();
-    WorldResult { seed, violation, stats: std::mem::take(world.stats()), trace, files }
+    WorldResult {
+        seed,
+        violation,
+        stats: std::mem::take(world.stats()),
+        trace,
+        files,
+    }
 }

@@ -34,9 +34,15 @@ impl Scenario {
     pub fn check(&self, world: Option<WorldName>) -> anyhow::Result<()> {
         let has_servers = matches!(world, Some(Server | Datacenter | Restore));
         let is_at_least = |count| self.servers.is_some_and(|servers| servers >= count);
-        ensure!(!self.grows || world == Some(Pool), "--grows needs --world pool");
+        ensure!(
+            !self.grows || world == Some(Pool),
+            "--grows needs --world pool"
+        );
         if let Some(fault) = self.fault {
-            ensure!(has_servers, "--fault needs --world server, datacenter or restore");
+            ensure!(
+                has_servers,
+                "--fault needs --world server, datacenter or restore"
+            );
             ensure!(
                 FAULTS.contains(&fault) || is_at_least(2),
                 "this fault needs --servers 2 or more"
@@ -53,10 +59,16 @@ impl Scenario {
 /// As arguments of the command line, each after a space.
 impl fmt::Display for Scenario {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.servers.iter().try_for_each(|servers| write!(out, " --servers {servers}"))?;
+        self.servers
+            .iter()
+            .try_for_each(|servers| write!(out, " --servers {servers}"))?;
         out.write_str(if self.grows { " --grows" } else { "" })?;
-        self.fault.iter().try_for_each(|fault| write!(out, " --fault {}", name(fault)))?;
-        self.trouble.iter().try_for_each(|trouble| write!(out, " --trouble {}", name(trouble)))
+        self.fault
+            .iter()
+            .try_for_each(|fault| write!(out, " --fault {}", name(fault)))?;
+        self.trouble
+            .iter()
+            .try_for_each(|trouble| write!(out, " --trouble {}", name(trouble)))
     }
 }
 
@@ -69,7 +81,10 @@ fn named<T: Copy + Debug>(all: &[T], text: &str) -> anyhow::Result<T> {
 /// `network-one-way` for `Network(OneWay)`.
 fn name(choice: &impl Debug) -> String {
     let mut name = String::new();
-    for letter in format!("{choice:?}").chars().filter(char::is_ascii_alphabetic) {
+    for letter in format!("{choice:?}")
+        .chars()
+        .filter(char::is_ascii_alphabetic)
+    {
         if letter.is_ascii_uppercase() && !name.is_empty() {
             name.push('-');
         }

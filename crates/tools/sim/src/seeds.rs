@@ -22,7 +22,10 @@ impl FailedSeed {
         Scale {
             duration: Duration::from_secs(self.minutes * 60),
             operations: self.operations,
-            scenario: Scenario { servers: self.servers, ..Scenario::default() },
+            scenario: Scenario {
+                servers: self.servers,
+                ..Scenario::default()
+            },
         }
     }
 }
@@ -49,5 +52,12 @@ pub fn parse(line: &str) -> Option<FailedSeed> {
     let mut number = || words.next()?.parse().ok();
     let (seed, minutes, operations) = (number()?, number()?, number()?);
     let story = words.next().unwrap_or_default().to_owned();
-    Some(FailedSeed { world, seed, minutes, operations, servers, story })
+    Some(FailedSeed {
+        world,
+        seed,
+        minutes,
+        operations,
+        servers,
+        story,
+    })
 }

@@ -44,7 +44,11 @@ impl<T: Send + 'static> SteppedDisk<T> {
     ) -> std::io::Result<SteppedThread<T>> {
         let (event, events) = channel();
         let (granted, grants) = channel();
-        let mut stepped = SteppedDisk { disk, event, grants };
+        let mut stepped = SteppedDisk {
+            disk,
+            event,
+            grants,
+        };
         std::thread::Builder::new().spawn(move || {
             let result = work(&mut stepped);
             // The world may have dropped its handle.
@@ -75,7 +79,9 @@ impl<T> SteppedDisk<T> {
             name: String::new(),
             text: "the process is gone".to_owned(),
         };
-        self.event.send(ThreadEvent::Call { bytes }).map_err(|_| gone())?;
+        self.event
+            .send(ThreadEvent::Call { bytes })
+            .map_err(|_| gone())?;
         self.grants.recv().map_err(|_| gone())
     }
 }

@@ -14,5 +14,9 @@ pub type RuleResult = Result<(), Violation>;
 
 /// Returns a violation unless `holds` is true.
 pub fn hold(rule: &'static str, holds: bool, what: impl FnOnce() -> String) -> RuleResult {
-    if holds { Ok(()) } else { Err(Violation { rule, what: what() }) }
+    if holds {
+        Ok(())
+    } else {
+        Err(Violation { rule, what: what() })
+    }
 }

@@ -102,14 +102,23 @@ impl WorldName {
             WorldName::Roots => (48, 12, 100_000),
         };
         let duration = Duration::from_secs(hours * 3600);
-        Workload { worlds, duration, operations, scenario: Scenario::default() }
+        Workload {
+            worlds,
+            duration,
+            operations,
+            scenario: Scenario::default(),
+        }
     }
 }
 
 impl Workload {
     /// A few worlds, each a fraction of the size.
     pub fn shortened(self) -> Workload {
-        let Scale { duration, operations, scenario } = self.scale();
+        let Scale {
+            duration,
+            operations,
+            scenario,
+        } = self.scale();
         Workload {
             worlds: SHORT_WORLDS,
             duration: duration * SHORT_WORLDS / SHORT_DIVISOR,

@@ -87,7 +87,11 @@ impl AgentCommand {
     /// Lets servers form one cluster.
     pub fn form_cluster(servers: Vec<Self>) -> Vec<Self> {
         let expected = format!("-bootstrap-expect={}", servers.len());
-        let join = |server: &Self| servers.iter().fold(server.clone().arg(&expected), Self::join);
+        let join = |server: &Self| {
+            servers
+                .iter()
+                .fold(server.clone().arg(&expected), Self::join)
+        };
         servers.iter().map(join).collect()
     }
 
@@ -98,7 +102,9 @@ impl AgentCommand {
     }
 
     fn new(program: PathBuf, arguments: &[&str]) -> Self {
-        let common = ["agent", "-bind=127.0.0.1", "-node=node1"].iter().chain(arguments);
+        let common = ["agent", "-bind=127.0.0.1", "-node=node1"]
+            .iter()
+            .chain(arguments);
         Self {
             program,
             arguments: common.map(|argument| (*argument).to_owned()).collect(),
@@ -162,7 +168,9 @@ impl AgentCommand {
     #[must_use]
     pub fn on_address(mut self, address: Ipv4Addr) -> Self {
         self.address = address;
-        self.arg(format!("-bind={address}")).arg(format!("-client={address}")).usual_ports()
+        self.arg(format!("-bind={address}"))
+            .arg(format!("-client={address}"))
+            .usual_ports()
     }
 
     /// Runs the agent on another host: in the network namespace of a file, with an address of it.
@@ -214,7 +222,11 @@ impl AgentCommand {
             words.extend(["nsenter".to_owned(), format!("--net={namespace}")]);
         }
         if self.obeys_file_modes {
-            let without = ["setpriv", "--bounding-set=-dac_override", "--inh-caps=-dac_override"];
+            let without = [
+                "setpriv",
+                "--bounding-set=-dac_override",
+                "--inh-caps=-dac_override",
+            ];
             words.extend(without.map(str::to_owned));
         }
         if let Some(limit) = &self.ulimit {
@@ -268,12 +280,18 @@ impl Agent {
         log_folder: Option<&Path>,
     ) -> Result<Self> {
         // A test that was killed may have left its socket behind, so the name never repeats.
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs();
+        let now = SystemTime::now()
+            .duration_since(SystemTime::UNIX_EPOCH)?
+            .as_secs();
         let socket = format!("tribune-{}-{}-{now:x}", std::process::id(), next_number());
         let notices = NoticeSocket::bind(&socket)?;
         notices.socket.set_read_timeout(Some(NOTICE_WAIT))?;
         command.env("NOTIFY_SOCKET", &notices.address);
-        Ok(Self { process: Process::spawn(name, command, log_folder)?, http, notices })
+        Ok(Self {
+            process: Process::spawn(name, command, log_folder)?,
+            http,
+            notices,
+        })
     }
 
     /// Waits until the agent reports that it is ready.
@@ -315,7 +333,9 @@ impl Agent {
     pub fn first_write(&mut self) -> Result<Duration> {
         wait_until("the first write", || {
             self.process.check_running()?;
-            request(self.http, "PUT", "/v1/kv/first", &[], Some("1"))?.good().map(drop)
+            request(self.http, "PUT", "/v1/kv/first", &[], Some("1"))?
+                .good()
+                .map(drop)
         })?;
         let took = self.process.started.elapsed();
         self.wait_until_ready()?;
@@ -377,8 +397,16 @@ fn next_number() -> u16 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-const PORT_NAMES: [&str; 8] =
-    ["http", "dns", "server", "serf_lan", "serf_wan", "grpc", "grpc_tls", "load_balancer"];
+const PORT_NAMES: [&str; 8] = [
+    "http",
+    "dns",
+    "server",
+    "serf_lan",
+    "serf_wan",
+    "grpc",
+    "grpc_tls",
+    "load_balancer",
+];
 /// Linux uses 32768 and above for outgoing connections, which could take a port before the agent
 /// does.
 const PORT_FROM: u16 = 20_000;

@@ -46,7 +46,11 @@ impl<S: Read + Write> ConsulAgent<S> {
     /// Begins yamux on a connection, after TLS if there is any.
     pub fn new(mut socket: S) -> Result<Self> {
         socket.write_all(&[4])?;
-        Ok(ConsulAgent { socket, streams: BTreeMap::new(), unacknowledged: 0 })
+        Ok(ConsulAgent {
+            socket,
+            streams: BTreeMap::new(),
+            unacknowledged: 0,
+        })
     }
 
     /// One call in a new stream.
@@ -61,8 +65,13 @@ impl<S: Read + Write> ConsulAgent<S> {
             self.receive_frame()?;
         }
         let id = StreamId(u32::try_from(self.streams.len() * 2 + 1)?);
-        self.streams
-            .insert(id, Stream { send_window_bytes: FIRST_WINDOW_BYTES, ..Stream::default() });
+        self.streams.insert(
+            id,
+            Stream {
+                send_window_bytes: FIRST_WINDOW_BYTES,
+                ..Stream::default()
+            },
+        );
         self.unacknowledged += 1;
         self.send_frame(WINDOW_UPDATE, SYN, id, 0, &[]).map(|()| id)
     }
@@ -109,7 +118,10 @@ impl<S: Read + Write> ConsulAgent<S> {
             self.receive_more(id)?;
         }
         let received = std::mem::take(&mut self.stream(id)?.received);
-        ensure!(received == expected, "the reply differs from the expected one");
+        ensure!(
+            received == expected,
+            "the reply differs from the expected one"
+        );
         Ok(())
     }
 
@@ -137,7 +149,9 @@ impl<S: Read + Write> ConsulAgent<S> {
     }
 
     fn stream(&mut self, id: StreamId) -> Result<&mut Stream> {
-        self.streams.get_mut(&id).with_context(|| format!("{id:?} was never opened"))
+        self.streams
+            .get_mut(&id)
+            .with_context(|| format!("{id:?} was never opened"))
     }
 
     fn send_frame(
@@ -179,15 +193,21 @@ impl<S: Read + Write> ConsulAgent<S> {
 
 /// The header and the arguments of a call.
 pub fn pack_call(method: &str, arguments: &Value) -> Result<Vec<u8>> {
-    Ok([pack(&json!({"ServiceMethod": method, "Seq": 1}))?, pack(arguments)?].concat())
+    Ok([
+        pack(&json!({"ServiceMethod": method, "Seq": 1}))?,
+        pack(arguments)?,
+    ]
+    .concat())
 }
 
 pub fn unpack_reply(input: &mut &[u8]) -> Result<CallResult> {
     let (header, reply) = (unpack(input)?, unpack(input)?);
-    Ok(match header["Error"].as_str().context("a header without Error")? {
-        "" => Ok(reply),
-        error => Err(error.to_owned()),
-    })
+    Ok(
+        match header["Error"].as_str().context("a header without Error")? {
+            "" => Ok(reply),
+            error => Err(error.to_owned()),
+        },
+    )
 }
 
 pub fn pack(value: &Value) -> Result<Vec<u8>> {
@@ -218,28 +238,36 @@ pub fn pack(value: &Value) -> Result<Vec<u8>> {
 
 /// Reads one value. Bytes that are not UTF-8 become U+FFFD.
 pub fn unpack(input: &mut &[u8]) -> Result<Value> {
-    Ok(match Marker::from_u8(*input.first().context("the value is incomplete")?) {
-        Marker::Null => decode::read_nil(input).map(|()| Value::Null)?,
-        Marker::True | Marker::False => decode::read_bool(input)?.into(),
-        Marker::F64 => decode::read_f64(input)?.into(),
-        Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
-            let length = decode::read_str_len(input)? as usize;
-            let bytes = input.split_off(..length).context("the string is incomplete")?;
-            String::from_utf8_lossy(bytes).into()
-        }
-        Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
-            (0..decode::read_array_len(input)?).map(|_| unpack(input)).collect::<Result<_>>()?
-        }
-        Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
-            let mut fields = serde_json::Map::new();
-            for _ in 0..decode::read_map_len(input)? {
-                let Value::String(name) = unpack(input)? else { bail!("a key is not a string") };
-                fields.insert(name, unpack(input)?);
+    Ok(
+        match Marker::from_u8(*input.first().context("the value is incomplete")?) {
+            Marker::Null => decode::read_nil(input).map(|()| Value::Null)?,
+            Marker::True | Marker::False => decode::read_bool(input)?.into(),
+            Marker::F64 => decode::read_f64(input)?.into(),
+            Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
+                let length = decode::read_str_len(input)? as usize;
+                let bytes = input
+                    .split_off(..length)
+                    .context("the string is incomplete")?;
+                String::from_utf8_lossy(bytes).into()
             }
-            fields.into()
-        }
-        _ => decode::read_int::<i64, _>(input)?.into(),
-    })
+            Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+                (0..decode::read_array_len(input)?)
+                    .map(|_| unpack(input))
+                    .collect::<Result<_>>()?
+            }
+            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+                let mut fields = serde_json::Map::new();
+                for _ in 0..decode::read_map_len(input)? {
+                    let Value::String(name) = unpack(input)? else {
+                        bail!("a key is not a string")
+                    };
+                    fields.insert(name, unpack(input)?);
+                }
+                fields.into()
+            }
+            _ => decode::read_int::<i64, _>(input)?.into(),
+        },
+    )
 }
 
 fn take(socket: &mut impl Read) -> Result<[u8; 4]> {

@@ -18,13 +18,18 @@ pub struct Answer {
 impl Answer {
     /// The value of a header, whatever the case of its name.
     pub fn header(&self, name: &str) -> Option<&str> {
-        let header = self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+        let header = self
+            .headers
+            .iter()
+            .find(|(key, _)| key.eq_ignore_ascii_case(name));
         header.map(|(_, value)| value.as_str())
     }
 
     /// The header `X-Consul-Index`, or 0.
     pub fn index(&self) -> u64 {
-        self.header("X-Consul-Index").and_then(|index| index.parse().ok()).unwrap_or_default()
+        self.header("X-Consul-Index")
+            .and_then(|index| index.parse().ok())
+            .unwrap_or_default()
     }
 
     pub fn text(&self) -> String {
@@ -63,7 +68,10 @@ impl Connection {
     /// # Errors The server does not listen.
     pub fn open_for_long_work(to: SocketAddr) -> Result<Self> {
         let connection = Self::open(to)?;
-        connection.0.get_ref().set_read_timeout(Some(10 * READ_TIMEOUT))?;
+        connection
+            .0
+            .get_ref()
+            .set_read_timeout(Some(10 * READ_TIMEOUT))?;
         Ok(connection)
     }
 
@@ -139,14 +147,20 @@ fn read_answer(reader: &mut impl BufRead, method: &str) -> Result<Answer> {
 
 fn read_head(reader: &mut impl BufRead) -> Result<Answer> {
     let first = read_line(reader)?;
-    let status = first.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1));
+    let status = first
+        .strip_prefix("HTTP/1.")
+        .and_then(|rest| rest.split(' ').nth(1));
     let status = status.and_then(|status| status.parse().ok());
     let status = status.with_context(|| format!("not an answer of HTTP: {first:?}"))?;
     let mut headers = Vec::new();
     loop {
         let line = read_line(reader)?;
         if line.is_empty() {
-            return Ok(Answer { status, headers, body: Vec::new() });
+            return Ok(Answer {
+                status,
+                headers,
+                body: Vec::new(),
+            });
         }
         let (name, value) = line.split_once(':').context("a header without a colon")?;
         headers.push((name.to_owned(), value.trim().to_owned()));
@@ -158,7 +172,10 @@ fn read_head(reader: &mut impl BufRead) -> Result<Answer> {
 
 fn read_body(reader: &mut impl BufRead, head: &Answer) -> Result<Vec<u8>> {
     let mut body = Vec::new();
-    if head.header("Transfer-Encoding").is_some_and(|value| value.eq_ignore_ascii_case("chunked")) {
+    if head
+        .header("Transfer-Encoding")
+        .is_some_and(|value| value.eq_ignore_ascii_case("chunked"))
+    {
         loop {
             let line = read_line(reader)?;
             let size = line.split(';').next().unwrap_or_default().trim();
@@ -185,7 +202,10 @@ fn read_exactly(reader: &mut impl BufRead, bytes: u64, body: &mut Vec<u8>) -> Re
     }
     let read = reader.take(bytes).read_to_end(body)?;
     if u64::try_from(read)? < bytes {
-        bail!("the body ended {} bytes early", bytes - u64::try_from(read)?);
+        bail!(
+            "the body ended {} bytes early",
+            bytes - u64::try_from(read)?
+        );
     }
     Ok(())
 }
@@ -236,8 +256,12 @@ mod tests {
 
     #[test]
     fn an_answer_cut_short_is_an_error() {
-        for text in ["", "HTTP/1.1 200", "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nab", "x\r\n"]
-        {
+        for text in [
+            "",
+            "HTTP/1.1 200",
+            "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nab",
+            "x\r\n",
+        ] {
             assert!(read(text).is_err(), "{text}");
         }
     }

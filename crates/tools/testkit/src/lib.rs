@@ -26,7 +26,9 @@ pub fn wait_until(what: &str, mut look: impl FnMut() -> Result<()>) -> Result<Du
     let started = Instant::now();
     loop {
         let look_started = Instant::now();
-        let Err(error) = look() else { return Ok(started.elapsed()) };
+        let Err(error) = look() else {
+            return Ok(started.elapsed());
+        };
         if error.is::<Ended>() || started.elapsed() > WAIT_MAX {
             return Err(error.context(format!("{what}: not within {:?}", started.elapsed())));
         }

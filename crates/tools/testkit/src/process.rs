@@ -55,19 +55,32 @@ impl Process {
                 let path = folder.join(format!("{name}.log"));
                 let mut file = File::options();
                 file.read(true).write(true).create(true).truncate(true);
-                file.open(&path).with_context(|| path.display().to_string())?
+                file.open(&path)
+                    .with_context(|| path.display().to_string())?
             }
             None => tempfile::tempfile()?,
         };
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?);
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log.try_clone()?);
         let started = Instant::now();
         let child = command.spawn().with_context(|| format!("start {name}"))?;
-        Ok(Self { name: name.to_owned(), child, log, started })
+        Ok(Self {
+            name: name.to_owned(),
+            child,
+            log,
+            started,
+        })
     }
 
     /// The output so far.
     pub fn log(&self) -> String {
-        let bytes = self.log.metadata().map(|file| file.len()).unwrap_or_default();
+        let bytes = self
+            .log
+            .metadata()
+            .map(|file| file.len())
+            .unwrap_or_default();
         let mut log = vec![0; usize::try_from(bytes).unwrap_or_default()];
         match self.log.read_exact_at(&mut log, 0) {
             Ok(()) => String::from_utf8_lossy(&log).into_owned(),
@@ -101,8 +114,15 @@ impl Process {
     /// # Errors
     /// It has [`Ended`].
     pub fn check_running(&mut self) -> Result<()> {
-        let Some(status) = self.child.try_wait()? else { return Ok(()) };
-        Err(Ended(format!("{} ended with {status}:\n{}", self.name, self.last_lines())).into())
+        let Some(status) = self.child.try_wait()? else {
+            return Ok(());
+        };
+        Err(Ended(format!(
+            "{} ended with {status}:\n{}",
+            self.name,
+            self.last_lines()
+        ))
+        .into())
     }
 
     /// Sends a signal.
@@ -121,7 +141,11 @@ impl Process {
         self.signal(Signal::STOP)?;
         let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         let status = waitid(WaitId::Pid(Pid::from_child(&self.child)), events)?;
-        ensure!(status.is_some_and(|it| it.stopped()), "{} has exited", self.name);
+        ensure!(
+            status.is_some_and(|it| it.stopped()),
+            "{} has exited",
+            self.name
+        );
         Ok(())
     }
 
@@ -179,7 +203,10 @@ impl Process {
 }
 
 impl Drop for Process {
-    #[expect(clippy::print_stderr, reason = "whoever reads a failed test wants to see it")]
+    #[expect(
+        clippy::print_stderr,
+        reason = "whoever reads a failed test wants to see it"
+    )]
     fn drop(&mut self) {
         // A program that counts for a profile writes its counts only if it ends in order.
         if std::env::var_os("LLVM_PROFILE_FILE").is_some() && self.check_running().is_ok() {

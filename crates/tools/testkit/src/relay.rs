@@ -23,7 +23,12 @@ pub fn relay(outer: SocketAddr, inner: SocketAddr, one_way: Duration) -> Result<
         delay(far, near, one_way)
     };
     // A connection that fails is closed, as by a router.
-    spawn(move || listener.incoming().flatten().for_each(|near| _ = connect(near)));
+    spawn(move || {
+        listener
+            .incoming()
+            .flatten()
+            .for_each(|near| _ = connect(near))
+    });
     Ok(())
 }
 
@@ -33,14 +38,18 @@ fn delay(mut from: TcpStream, mut to: TcpStream, time: Duration) -> Result<()> {
     spawn(move || {
         let mut buffer = vec![0; 1 << 16];
         while let Ok(length @ 1..) = from.read(&mut buffer)
-            && sender.send((Instant::now() + time, buffer[..length].to_vec())).is_ok()
+            && sender
+                .send((Instant::now() + time, buffer[..length].to_vec()))
+                .is_ok()
         {}
     });
     spawn(move || {
-        let _ = parts.iter().try_for_each(|(due, part): (Instant, Vec<u8>)| {
-            sleep(due.saturating_duration_since(Instant::now()));
-            to.write_all(&part)
-        });
+        let _ = parts
+            .iter()
+            .try_for_each(|(due, part): (Instant, Vec<u8>)| {
+                sleep(due.saturating_duration_since(Instant::now()));
+                to.write_all(&part)
+            });
         to.shutdown(Shutdown::Write)
     });
     Ok(())

@@ -20,20 +20,28 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     check_unchanged()?;
     check_default_features()?;
-    let (rust, rust_ef922e8e) =
-        (workspace::program("tribune-frozen")?, workspace::program("tribune-frozen-ef922e8e")?);
+    let (rust, rust_ef922e8e) = (
+        workspace::program("tribune-frozen")?,
+        workspace::program("tribune-frozen-ef922e8e")?,
+    );
     let rust_6c502830 = workspace::program("tribune-frozen-6c502830")?;
     let go = build_go()?;
     let tribune = workspace::program_or(options.program.as_deref())?;
     let agent = || AgentCommand::dev(&tribune);
-    let config = format!("-config-file={}", folder().join("ef922e8e/rust/agent.hcl").display());
+    let config = format!(
+        "-config-file={}",
+        folder().join("ef922e8e/rust/agent.hcl").display()
+    );
     run_client("Rust", &rust, agent())?;
     run_client("Rust of ef922e8e", &rust_ef922e8e, agent().arg(config))?;
     workspace::step("Rust of 6c502830", &mut command(rust_6c502830))?;
     run_client("Go", &go, agent())?;
     for name in ["script", "ef922e8e/script", "6c502830/script"] {
         let mut script = isolate::command("bash", SCRIPT_TIME_MAX);
-        workspace::step(name, script.arg(folder().join(name).join("run.sh")).arg(&tribune))?;
+        workspace::step(
+            name,
+            script.arg(folder().join(name).join("run.sh")).arg(&tribune),
+        )?;
     }
     Ok(())
 }
@@ -46,7 +54,9 @@ fn run_client(name: &str, program: &Path, agent: AgentCommand) -> Result<()> {
     let mut client = command(program);
     workspace::step(
         name,
-        client.current_dir(directory).env("CONSUL_HTTP_ADDR", agent.http.to_string()),
+        client
+            .current_dir(directory)
+            .env("CONSUL_HTTP_ADDR", agent.http.to_string()),
     )
 }
 
@@ -55,7 +65,12 @@ fn run_client(name: &str, program: &Path, agent: AgentCommand) -> Result<()> {
 /// during that build.
 fn check_default_features() -> Result<()> {
     let mut check = workspace::cargo();
-    check.args(["check", "--quiet", "--package=tribune-frozen", "--target-dir"]);
+    check.args([
+        "check",
+        "--quiet",
+        "--package=tribune-frozen",
+        "--target-dir",
+    ]);
     check.arg(workspace::target().join("default-features"));
     workspace::step("check with default features", &mut check)
 }
@@ -63,22 +78,36 @@ fn check_default_features() -> Result<()> {
 fn build_go() -> Result<PathBuf> {
     let (module, program) = (folder().join("go"), workspace::target().join("frozen-go"));
     // Only the types matter. `go vet` would also analyse every library, which takes twice as long.
-    let newer_client = ["build", "-modfile=consul21.mod", "-tags=consul21", "-o=/dev/null"];
+    let newer_client = [
+        "build",
+        "-modfile=consul21.mod",
+        "-tags=consul21",
+        "-o=/dev/null",
+    ];
     programs::run_go(&module, &newer_client)?;
-    workspace::step("build with Go", programs::go(&module).args(["build", "-o"]).arg(&program))?;
+    workspace::step(
+        "build with Go",
+        programs::go(&module).args(["build", "-o"]).arg(&program),
+    )?;
     Ok(program)
 }
 
 /// Fails if a source file was changed, removed, or added without a checksum.
 pub fn check_unchanged() -> Result<()> {
     let files = workspace::files()?;
-    compare(&folder(), files.iter().filter_map(|path| path.strip_prefix("frozen/")))
+    compare(
+        &folder(),
+        files.iter().filter_map(|path| path.strip_prefix("frozen/")),
+    )
 }
 
 fn compare<'a>(folder: &Path, files: impl Iterator<Item = &'a str>) -> Result<()> {
     let sums = checksums::read(&folder.join("SHA256SUMS"))?;
     for path in files.filter(|path| SOURCES.iter().any(|ending| path.ends_with(ending))) {
-        ensure!(sums.contains_key(path), "frozen/{path} is missing from frozen/SHA256SUMS");
+        ensure!(
+            sums.contains_key(path),
+            "frozen/{path} is missing from frozen/SHA256SUMS"
+        );
     }
     if let Some(path) = checksums::first_changed(folder, sums) {
         bail!("frozen/{path} was changed: restore it, and keep Tribune compatible with it");
@@ -105,7 +134,10 @@ mod tests {
         let write =
             |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
         let check = |file| compare(folder.path(), [file].into_iter()).map_err(|e| e.to_string());
-        write("SHA256SUMS", &format!("{}  a.sh\n", checksums::sha256(b"true")));
+        write(
+            "SHA256SUMS",
+            &format!("{}  a.sh\n", checksums::sha256(b"true")),
+        );
         assert!(check("go.mod").unwrap_err().contains("a.sh was changed"));
         write("a.sh", "false");
         assert!(check("a.sh").unwrap_err().contains("a.sh was changed"));

@@ -9,7 +9,9 @@ use crate::workspace;
 /// Whether this user may create namespaces, as root usually may.
 pub fn is_possible() -> bool {
     let mut probe = Command::new("unshare");
-    probe.args(NAMESPACES).args(["ip", "link", "set", "lo", "up"]);
+    probe
+        .args(NAMESPACES)
+        .args(["ip", "link", "set", "lo", "up"]);
     workspace::output(&mut probe).is_ok()
 }
 
@@ -17,7 +19,9 @@ pub fn is_possible() -> bool {
 /// kills the program after some time. The caller adds the program's arguments.
 pub fn command(program: &str, limit: Duration) -> Command {
     let mut command = tribune_testkit::command("timeout");
-    command.args(["--foreground", "--signal=KILL"]).arg(limit.as_secs().to_string());
+    command
+        .args(["--foreground", "--signal=KILL"])
+        .arg(limit.as_secs().to_string());
     if is_possible() {
         command.arg("unshare").args(NAMESPACES);
         command.args(["sh", "-c", "ip link set lo up; \"$0\" \"$@\""]);

@@ -1,7 +1,11 @@
 //! The project's tasks behind `cargo xtask`: one subcommand each, run from anywhere inside.
 //! Not shipped. No check writes to the tree; only `fix` and the `--update` flags do.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a tool tells its user"
+)]
 
 mod check;
 mod checksums;
@@ -116,15 +120,25 @@ fn main() -> ExitCode {
                 steps::lint()
             }
         }
-        Task::Tiers => tiers::run(Xtask::command().get_subcommands().map(|task| task.get_name())),
+        Task::Tiers => tiers::run(
+            Xtask::command()
+                .get_subcommands()
+                .map(|task| task.get_name()),
+        ),
         Task::Supply => supply::run(),
         Task::Frozen(options) => frozen::run(&options),
         Task::Compat(options) => compat::run(&options),
         Task::Conformance(options) => conformance::run(&options),
         Task::Quickstart(options) => quickstart::run(&options),
         Task::Programs(options) => programs::run(&options),
-        Task::Ui { program, script: Some(script) } => steps::ui_tests(program.as_deref(), &script),
-        Task::Ui { program, script: None } => steps::ui(program.as_deref()),
+        Task::Ui {
+            program,
+            script: Some(script),
+        } => steps::ui_tests(program.as_deref(), &script),
+        Task::Ui {
+            program,
+            script: None,
+        } => steps::ui(program.as_deref()),
         Task::Dist(options) => dist::run(&options),
         Task::Sim(options) => sim::run(&options),
         Task::Bench { args } => steps::bench(&args),

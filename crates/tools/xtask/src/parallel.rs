@@ -18,7 +18,9 @@ pub fn map<I: Sync, T: Send>(items: &[I], jobs: usize, work: impl Fn(&I) -> T + 
         let spawn = |_| scope.spawn(|| std::iter::from_fn(next).collect::<Vec<_>>());
         let workers: Vec<_> = (0..jobs.max(1)).map(spawn).collect();
         let results = workers.into_iter().map(thread::ScopedJoinHandle::join);
-        results.flat_map(|done| done.unwrap_or_else(|panic| resume_unwind(panic))).collect()
+        results
+            .flat_map(|done| done.unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
     });
     results.sort_by_key(|(at, _)| *at);
     results.into_iter().map(|(_, result)| result).collect()
@@ -31,7 +33,12 @@ pub fn in_background<T: Send>(work: impl FnOnce() -> T + Send) -> T {
         lower_thread_priority(Priority::Lowest);
         work()
     };
-    thread::scope(|scope| scope.spawn(lowered).join().unwrap_or_else(|panic| resume_unwind(panic)))
+    thread::scope(|scope| {
+        scope
+            .spawn(lowered)
+            .join()
+            .unwrap_or_else(|panic| resume_unwind(panic))
+    })
 }
 
 pub fn cores() -> usize {

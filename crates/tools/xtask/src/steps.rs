@@ -14,7 +14,9 @@ pub fn verify(simulate: bool) -> Result<()> {
     let before = tree_state();
     lint()?;
     let mut tests = workspace::cargo();
-    tests.args(["test", "--quiet", "--no-fail-fast"]).env("INSTA_UPDATE", "no");
+    tests
+        .args(["test", "--quiet", "--no-fail-fast"])
+        .env("INSTA_UPDATE", "no");
     workspace::step("tests", &mut tests)?;
     if simulate {
         sim::run(&sim::Options::for_one_minute())?;
@@ -32,7 +34,8 @@ pub fn lint() -> Result<()> {
     style()?;
     workspace::step("clippy", &mut clippy(&[]))?;
     let mut docs = workspace::cargo();
-    docs.args(["doc", "--quiet", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
+    docs.args(["doc", "--quiet", "--no-deps"])
+        .env("RUSTDOCFLAGS", "-D warnings");
     docs.args(["--package=tribune-api", "--package=tribune-client"]);
     workspace::step("rustdoc", &mut docs)
 }
@@ -88,7 +91,9 @@ pub fn ui_tests(program: Option<&Path>, script: &str) -> Result<()> {
     let program = workspace::program_or(program)?;
     // The script's agents use the default ports, as other tests on this machine may.
     let mut npm = isolate::command("npm", Duration::from_secs(30 * 60));
-    npm.args(["run", script]).current_dir(workspace::root().join("ui")).env("TRIBUNE", &program);
+    npm.args(["run", script])
+        .current_dir(workspace::root().join("ui"))
+        .env("TRIBUNE", &program);
     workspace::step(&format!("npm run {script}"), &mut npm)
 }
 
@@ -98,7 +103,13 @@ pub fn bench(args: &[String]) -> Result<()> {
     let is_smoke = args.iter().any(|arg| arg == "--smoke");
     // Counts do not depend on the speed of the client.
     let counts = args.iter().any(|arg| arg == "--counts");
-    let build = |name, is_debug| if is_debug { workspace::program(name) } else { release(name) };
+    let build = |name, is_debug| {
+        if is_debug {
+            workspace::program(name)
+        } else {
+            release(name)
+        }
+    };
     let mut run = Command::new(build("tribune-bench", is_smoke || counts)?);
     run.arg("run").args(args);
     if !args.iter().any(|arg| arg.starts_with("--program")) {
@@ -110,7 +121,10 @@ pub fn bench(args: &[String]) -> Result<()> {
 /// Builds a package's program as `cargo install` does. The recorded counts are for this build.
 fn release(package: &str) -> Result<PathBuf> {
     let mut build = workspace::cargo();
-    workspace::step("build", build.args(["build", "--quiet", "--release", "--package", package]))?;
+    workspace::step(
+        "build",
+        build.args(["build", "--quiet", "--release", "--package", package]),
+    )?;
     Ok(workspace::target().join("release").join(package))
 }
 

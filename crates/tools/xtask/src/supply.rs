@@ -11,10 +11,15 @@ pub fn run() -> Result<()> {
         .context("this needs cargo-deny: run `cargo install --locked cargo-deny`")?;
     workspace::step("licences", deny().args(["licenses", "bans", "sources"]))?;
     let mut fetch = Command::new("timeout");
-    fetch.current_dir(workspace::root()).args([FETCH_TIME_MAX, "cargo-deny", "fetch", "db"]);
+    fetch
+        .current_dir(workspace::root())
+        .args([FETCH_TIME_MAX, "cargo-deny", "fetch", "db"]);
     if let Err(error) = workspace::output(&mut fetch) {
         // The words of git for a network error, and the exit code of `timeout`.
-        if !["unable to access", "status: 124"].iter().any(|it| error.to_string().contains(it)) {
+        if !["unable to access", "status: 124"]
+            .iter()
+            .any(|it| error.to_string().contains(it))
+        {
             return Err(error);
         }
         println!("warning: advisories are not checked: cannot reach their database\n{error:#}");

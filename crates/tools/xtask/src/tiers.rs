@@ -14,7 +14,10 @@ use crate::workspace;
 pub fn run<'a>(tasks: impl Iterator<Item = &'a str>) -> Result<()> {
     let list = |tier| workspace::output(Command::new(workspace::root().join(tier)).arg("--list"));
     let parts = list(".ci/run")? + &list(".ci/full")?;
-    let commands: Vec<Vec<&str>> = parts.lines().map(|line| line.split(' ').collect()).collect();
+    let commands: Vec<Vec<&str>> = parts
+        .lines()
+        .map(|line| line.split(' ').collect())
+        .collect();
     let all = listed(&["--tests", "--"])?;
     let mut orphans = checks_without_part(tasks, &commands);
     orphans.extend(tests_without_part(&commands, &all)?);
@@ -26,7 +29,11 @@ pub fn run<'a>(tasks: impl Iterator<Item = &'a str>) -> Result<()> {
         if path.ends_with(".rs") {
             let source = fs::read_to_string(workspace::root().join(&path))?;
             let is_built = |name: &&str| {
-                by_function.get(*name).into_iter().flatten().any(|test| test.may_be(name, &path))
+                by_function
+                    .get(*name)
+                    .into_iter()
+                    .flatten()
+                    .any(|test| test.may_be(name, &path))
             };
             let unbuilt = tests_in(&source).into_iter().filter(|name| !is_built(name));
             orphans
@@ -35,8 +42,16 @@ pub fn run<'a>(tasks: impl Iterator<Item = &'a str>) -> Result<()> {
             orphans.push(format!("{path}: move it to {place}"));
         }
     }
-    ensure!(orphans.is_empty(), "neither .ci/run nor .ci/full runs\n  {}", orphans.join("\n  "));
-    println!("tiers: {} Rust tests and {} parts; nothing is left out", all.len(), commands.len());
+    ensure!(
+        orphans.is_empty(),
+        "neither .ci/run nor .ci/full runs\n  {}",
+        orphans.join("\n  ")
+    );
+    println!(
+        "tiers: {} Rust tests and {} parts; nothing is left out",
+        all.len(),
+        commands.len()
+    );
     Ok(())
 }
 
@@ -67,7 +82,9 @@ fn checks_without_part<'a>(
     commands: &[Vec<&str>],
 ) -> Vec<String> {
     let tasks = tasks.filter(|task| !OTHER_TASKS.contains(task));
-    let checks = tasks.map(|task| format!("{XTASK} {task}")).chain(OTHER_CHECKS.map(str::to_owned));
+    let checks = tasks
+        .map(|task| format!("{XTASK} {task}"))
+        .chain(OTHER_CHECKS.map(str::to_owned));
     let is_whole = |command: &&Vec<&str>| !NARROWING.iter().any(|flag| command.contains(flag));
     let is_run = |check: &str| {
         let has_words = |command: &Vec<&str>| check.split(' ').all(|word| command.contains(&word));
@@ -79,11 +96,16 @@ fn checks_without_part<'a>(
 /// Also names the filters that select no test.
 fn tests_without_part(commands: &[Vec<&str>], all: &BTreeSet<Test>) -> Result<Vec<String>> {
     let ignored = listed(&["--tests", "--", "--ignored"])?;
-    let mut missing: Vec<_> = all.iter().filter(|test| !test.name.contains(MEASUREMENTS)).collect();
+    let mut missing: Vec<_> = all
+        .iter()
+        .filter(|test| !test.name.contains(MEASUREMENTS))
+        .collect();
     let mut orphans = Vec::new();
     // Each listing starts every test program, so parts with the same arguments share one.
-    let selections: BTreeSet<_> =
-        commands.iter().filter_map(|command| test_arguments(command)).collect();
+    let selections: BTreeSet<_> = commands
+        .iter()
+        .filter_map(|command| test_arguments(command))
+        .collect();
     for arguments in selections {
         let mut covered = listed(&arguments)?;
         // The list also names the tests that the run would ignore.
@@ -93,8 +115,11 @@ fn tests_without_part(commands: &[Vec<&str>], all: &BTreeSet<Test>) -> Result<Ve
         let unused = filters.filter(|filter| !all.iter().any(|test| test.name.contains(**filter)));
         orphans.extend(unused.map(|filter| format!("{filter}, since no test has that name")));
     }
-    orphans
-        .extend(missing.iter().map(|test| format!("the test {} of {}", test.name, test.program)));
+    orphans.extend(
+        missing
+            .iter()
+            .map(|test| format!("the test {} of {}", test.name, test.program)),
+    );
     Ok(orphans)
 }
 
@@ -104,8 +129,14 @@ fn test_arguments<'a>(command: &[&'a str]) -> Option<Vec<&'a str>> {
     if command.contains(&XTASK) && command.contains(&"--tests") {
         return Some(crate::sim::SLOW_TESTS.into());
     }
-    let start = command.windows(2).position(|words| words == ["cargo", "test"])? + 2;
-    let end = command.iter().position(|word| *word == "--config").unwrap_or(command.len());
+    let start = command
+        .windows(2)
+        .position(|words| words == ["cargo", "test"])?
+        + 2;
+    let end = command
+        .iter()
+        .position(|word| *word == "--config")
+        .unwrap_or(command.len());
     let rest = command.iter().skip(end).skip_while(|word| **word != "--");
     let words = command[start..end].iter().chain(rest).copied();
     let mut arguments: Vec<_> = words.filter(|word| !OUTPUT_FLAGS.contains(word)).collect();
@@ -121,20 +152,32 @@ fn test_arguments<'a>(command: &[&'a str]) -> Option<Vec<&'a str>> {
 /// The tests that `cargo test` selects with these arguments, which include `--`.
 fn listed(arguments: &[&str]) -> Result<BTreeSet<Test>> {
     let mut cargo = workspace::cargo();
-    cargo.args(["test", "--config", NAMING_RUNNER]).args(arguments).arg("--list");
-    Ok(parse_list(&workspace::output(&mut cargo)?, &workspace::root()))
+    cargo
+        .args(["test", "--config", NAMING_RUNNER])
+        .args(arguments)
+        .arg("--list");
+    Ok(parse_list(
+        &workspace::output(&mut cargo)?,
+        &workspace::root(),
+    ))
 }
 
 fn parse_list(printed: &str, root: &Path) -> BTreeSet<Test> {
     let (mut package, mut program, mut tests) = (Path::new(""), "", BTreeSet::new());
     for line in printed.lines() {
         if let Some(path) = line.strip_prefix("package: ") {
-            package = Path::new(path).strip_prefix(root).unwrap_or(Path::new(path));
+            package = Path::new(path)
+                .strip_prefix(root)
+                .unwrap_or(Path::new(path));
         } else if let Some(path) = line.strip_prefix("program: ") {
             program = path.rsplit('/').next().unwrap_or(path);
         } else if let Some(name) = line.strip_suffix(": test") {
             let (program, name) = (program.to_owned(), name.to_owned());
-            tests.insert(Test { package: package.to_owned(), program, name });
+            tests.insert(Test {
+                package: package.to_owned(),
+                program,
+                name,
+            });
         }
     }
     tests
@@ -146,7 +189,11 @@ fn tests_in(source: &str) -> Vec<&str> {
     let (mut lines, mut names) = (source.lines().map(str::trim_start), Vec::new());
     while lines.any(|line| line == "#[test]" || line.starts_with("#[tokio::test")) {
         let signature = lines.find_map(|line| line.split_once("fn ")?.1.split_once('('));
-        names.extend(signature.map(|(name, _)| name).filter(|name| !name.starts_with('$')));
+        names.extend(
+            signature
+                .map(|(name, _)| name)
+                .filter(|name| !name.starts_with('$')),
+        );
     }
     names
 }
@@ -156,7 +203,10 @@ fn proper_place(path: &str) -> Option<&'static str> {
     let (folder, file) = path.rsplit_once('/').unwrap_or(("", path));
     let (is_found, place) = if file.ends_with("_test.go") {
         let is_within = |module: &&str| Path::new(folder).starts_with(module);
-        (crate::quickstart::GO_MODULES.iter().any(is_within), "a module that `quickstart` tests")
+        (
+            crate::quickstart::GO_MODULES.iter().any(is_within),
+            "a module that `quickstart` tests",
+        )
     } else if file.ends_with(".test.js") {
         (folder == "ui/tests", "ui/tests")
     } else if file.starts_with("test_") && file.ends_with(".py") {
@@ -216,21 +266,39 @@ mod tests {
             "third-party: target/debug/tribune-xtask programs --prepare",
             "packages: packaging/test.sh dist",
         ];
-        let others = OTHER_CHECKS.into_iter().filter(|check| *check != "bench --counts");
+        let others = OTHER_CHECKS
+            .into_iter()
+            .filter(|check| *check != "bench --counts");
         let commands: Vec<_> = others.chain(own).map(words).collect();
         let missing = checks_without_part(["ui", "programs", "dist", "fix"].into_iter(), &commands);
-        let expected = [&format!("{XTASK} programs"), &format!("{XTASK} dist"), "bench --counts"];
+        let expected = [
+            &format!("{XTASK} programs"),
+            &format!("{XTASK} dist"),
+            "bench --counts",
+        ];
         assert_eq!(missing, expected);
     }
 
     #[test]
     fn the_arguments_of_cargo_test_are_found_in_a_command() {
         for (command, expected) in [
-            ("a: cargo test --quiet --config runner = [x]", Some("--tests --")),
-            ("b: cargo test --lib --config runner = [x] -- --skip a", Some("--lib -- --skip a")),
-            ("c: nice cargo test --lib -- --ignored", Some("--lib -- --ignored")),
+            (
+                "a: cargo test --quiet --config runner = [x]",
+                Some("--tests --"),
+            ),
+            (
+                "b: cargo test --lib --config runner = [x] -- --skip a",
+                Some("--lib -- --skip a"),
+            ),
+            (
+                "c: nice cargo test --lib -- --ignored",
+                Some("--lib -- --ignored"),
+            ),
             ("d: target/debug/tribune-xtask sim --guards", None),
-            ("e: target/debug/tribune-xtask sim --tests", Some("--test=simulated -- --ignored")),
+            (
+                "e: target/debug/tribune-xtask sim --tests",
+                Some("--test=simulated -- --ignored"),
+            ),
         ] {
             assert_eq!(test_arguments(&words(command)), expected.map(words));
         }
@@ -241,7 +309,10 @@ mod tests {
         let printed = "package: /w/a\nprogram: x/a-1\nm::t: test\n\n1 test\n\
                        package: /w/b\nprogram: x/b-2\nm::t: test\n";
         let tests = Vec::from_iter(parse_list(printed, Path::new("/w")));
-        assert_eq!(Vec::from_iter(tests.iter().map(|test| &test.program)), ["a-1", "b-2"]);
+        assert_eq!(
+            Vec::from_iter(tests.iter().map(|test| &test.program)),
+            ["a-1", "b-2"]
+        );
         assert!(tests[0].may_be("t", "a/src/m.rs"));
         assert!(!tests[0].may_be("t", "b/src/m.rs") && !tests[0].may_be("m", "a/src/m.rs"));
     }

@@ -11,13 +11,18 @@ use anyhow::{Context, Result, bail};
 pub fn root() -> PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-    package.ancestors().nth(3).map_or_else(|| package.clone(), Path::to_path_buf)
+    package
+        .ancestors()
+        .nth(3)
+        .map_or_else(|| package.clone(), Path::to_path_buf)
 }
 
 /// The folder of cargo's output.
 pub fn target() -> PathBuf {
     let given = std::env::var_os("CARGO_TARGET_DIR").map(std::path::absolute);
-    given.and_then(Result::ok).unwrap_or_else(|| root().join("target"))
+    given
+        .and_then(Result::ok)
+        .unwrap_or_else(|| root().join("target"))
 }
 
 /// The workspace or a copy of it, and the folder of its builds.
@@ -28,21 +33,34 @@ pub struct Tree {
 
 impl Tree {
     pub fn own() -> Self {
-        Self { root: root(), target: target() }
+        Self {
+            root: root(),
+            target: target(),
+        }
     }
 
     pub fn cargo(&self) -> Command {
         let mut cargo = cargo();
-        cargo.current_dir(&self.root).env("CARGO_TARGET_DIR", &self.target);
+        cargo
+            .current_dir(&self.root)
+            .env("CARGO_TARGET_DIR", &self.target);
         cargo
     }
 }
 
 /// The files that git knows or would add, relative to the root.
 pub fn files() -> Result<Vec<String>> {
-    let listed = git(&["ls-files", "-z", "--cached", "--others", "--exclude-standard"])?;
+    let listed = git(&[
+        "ls-files",
+        "-z",
+        "--cached",
+        "--others",
+        "--exclude-standard",
+    ])?;
     // git still lists a deleted file until the commit.
-    let files = listed.split_terminator('\0').filter(|path| root().join(path).is_file());
+    let files = listed
+        .split_terminator('\0')
+        .filter(|path| root().join(path).is_file());
     Ok(files.map(str::to_owned).collect())
 }
 
@@ -56,7 +74,10 @@ pub fn git(arguments: &[&str]) -> Result<String> {
 /// It names no package: a package alone needs fewer features of the libraries, so that cargo would
 /// build them again.
 pub fn program(name: &str) -> Result<PathBuf> {
-    step(&format!("build {name}"), cargo().args(["build", "--quiet", "--bin", name]))?;
+    step(
+        &format!("build {name}"),
+        cargo().args(["build", "--quiet", "--bin", name]),
+    )?;
     Ok(target().join("debug").join(name))
 }
 
@@ -83,7 +104,9 @@ pub fn cargo() -> Command {
 pub fn step(name: &str, command: &mut Command) -> Result<()> {
     println!("== {name}");
     let started = Instant::now();
-    let status = command.status().with_context(|| format!("{name}: cannot start"))?;
+    let status = command
+        .status()
+        .with_context(|| format!("{name}: cannot start"))?;
     println!("== {name}: {:.1} s", started.elapsed().as_secs_f64());
     if !status.success() {
         bail!("{name} failed ({status})");
@@ -94,9 +117,16 @@ pub fn step(name: &str, command: &mut Command) -> Result<()> {
 /// Runs a command and returns its output, or an error with its error output.
 pub fn output(command: &mut Command) -> Result<String> {
     let program = command.get_program().display().to_string();
-    let done = command.stdin(Stdio::null()).output().with_context(|| format!("start {program}"))?;
+    let done = command
+        .stdin(Stdio::null())
+        .output()
+        .with_context(|| format!("start {program}"))?;
     if !done.status.success() {
-        bail!("{program}: {}: {}", done.status, String::from_utf8_lossy(&done.stderr).trim());
+        bail!(
+            "{program}: {}: {}",
+            done.status,
+            String::from_utf8_lossy(&done.stderr).trim()
+        );
     }
     String::from_utf8(done.stdout).context("output is not text")
 }

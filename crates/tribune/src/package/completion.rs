@@ -55,10 +55,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         _ => return Err(Failure::with_usage("Name one shell: bash, zsh or fish")),
     };
     // Backwards, so that a command comes before its parent.
-    let cases = next_words().into_iter().rev().map(|(name, next)| match script {
-        FISH => format!("        case '{name} *'\n            printf '%s\\n' {next}\n"),
-        _ => format!("        '{name} '*) next='{next}' ;;\n"),
-    });
+    let cases = next_words()
+        .into_iter()
+        .rev()
+        .map(|(name, next)| match script {
+            FISH => format!("        case '{name} *'\n            printf '%s\\n' {next}\n"),
+            _ => format!("        '{name} '*) next='{next}' ;;\n"),
+        });
     let script = script.replace("{cases}", &cases.collect::<String>());
     console.print(&script.replace("{program}", console.program()));
     Ok(())
@@ -71,8 +74,13 @@ fn next_words() -> Vec<(&'static str, String)> {
         let (parent, word) = command.name.rsplit_once(' ').unwrap_or(("", command.name));
         next.entry(parent).or_default().push(word.to_owned());
         let flags = command.own_flags();
-        let flags = flags.iter().chain(command.api_flags()).map(|flag| format!("-{}", flag.name));
+        let flags = flags
+            .iter()
+            .chain(command.api_flags())
+            .map(|flag| format!("-{}", flag.name));
         next.entry(command.name).or_default().extend(flags);
     }
-    next.into_iter().map(|(name, words)| (name, words.join(" "))).collect()
+    next.into_iter()
+        .map(|(name, words)| (name, words.join(" ")))
+        .collect()
 }

@@ -29,7 +29,11 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
         Some((first, rest)) if first == "consul" || first == "tribune" => return Ok(rest.to_vec()),
         _ => return Ok(given.to_vec()),
     };
-    for name in ["CONSUL_DATA_DIR", "CONSUL_CONFIG_DIR", "CONSUL_LOCAL_CONFIG"] {
+    for name in [
+        "CONSUL_DATA_DIR",
+        "CONSUL_CONFIG_DIR",
+        "CONSUL_LOCAL_CONFIG",
+    ] {
         if !console.is_variable_utf8(name) {
             return Err(VariableError::NotUtf8(name));
         }
@@ -50,7 +54,10 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
         let path = path.map_err(VariableError::LocalConfig)?;
         words.push(format!("-config-file={}", path.display()));
     }
-    for (name, flag) in [("CONSUL_BIND_INTERFACE", "bind"), ("CONSUL_CLIENT_INTERFACE", "client")] {
+    for (name, flag) in [
+        ("CONSUL_BIND_INTERFACE", "bind"),
+        ("CONSUL_CLIENT_INTERFACE", "client"),
+    ] {
         if let Some(interface) = variable(name) {
             let name = format!("^{}$", regex_lite::escape(&interface));
             let address = r#"include "type" "IPv4" | limit 1 | attr "address""#;
@@ -62,8 +69,10 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
 }
 
 fn write_config(folder: &Path, json: &str) -> std::io::Result<PathBuf> {
-    let (mut file, path) =
-        (tempfile::NamedTempFile::new_in(folder)?, folder.join("CONSUL_LOCAL_CONFIG.json"));
+    let (mut file, path) = (
+        tempfile::NamedTempFile::new_in(folder)?,
+        folder.join("CONSUL_LOCAL_CONFIG.json"),
+    );
     file.write_all(json.as_bytes())?;
     file.persist(&path)?;
     Ok(path)

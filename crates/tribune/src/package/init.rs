@@ -24,7 +24,10 @@ pub(crate) fn supervise() -> Option<ExitCode> {
             (Signals::listen().ok()?, signal(SignalKind::child()).ok()?);
         let (mut command, mut arguments) = (Command::new(program), env::args_os());
         // In its own group, it gets a Ctrl-C once, and not again through this process.
-        command.arg0(arguments.next()?).args(arguments).process_group(0);
+        command
+            .arg0(arguments.next()?)
+            .args(arguments)
+            .process_group(0);
         let child = Pid::from_child(&command.spawn().ok()?);
         if tcsetpgrp(io::stdin(), child).is_ok() {
             // It may have been stopped for reading the terminal too early.

@@ -33,8 +33,12 @@ fn run(_console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [folder] = flags.words.as_slice() else {
         return Err(Failure::with_usage("Specify one directory"));
     };
-    let write =
-        |command| std::fs::write(Path::new(folder).join(page_name(command) + ".1"), page(command));
+    let write = |command| {
+        std::fs::write(
+            Path::new(folder).join(page_name(command) + ".1"),
+            page(command),
+        )
+    };
     let written = std::fs::create_dir_all(folder)
         .and_then(|()| COMMANDS.iter().chain([&PROGRAM]).try_for_each(write));
     written.map_err(|error| Failure::text(format!("Error writing to {folder}: {error}")))
@@ -45,10 +49,16 @@ fn page_name(command: &Command) -> String {
 }
 
 fn page(command: &Command) -> String {
-    let (name, date) = (page_name(command), BUILD.date.split('T').next().unwrap_or_default());
+    let (name, date) = (
+        page_name(command),
+        BUILD.date.split('T').next().unwrap_or_default(),
+    );
     let usage = format!("tribune {} {}", command.name, command.arguments).replace("  ", " ");
     let mut parts = vec![
-        format!(".TH {} 1 {date} \"Tribune {TRIBUNE_VERSION}\"", name.to_uppercase()),
+        format!(
+            ".TH {} 1 {date} \"Tribune {TRIBUNE_VERSION}\"",
+            name.to_uppercase()
+        ),
         format!(".SH NAME\n{name} \\- {}", escaped(command.synopsis)),
         format!(".SH SYNOPSIS\n{}\n.SH DESCRIPTION", escaped(&usage)),
     ];
@@ -63,10 +73,14 @@ fn page(command: &Command) -> String {
     let is_below =
         |other: &&Command| other.name.rsplit_once(' ').unwrap_or_default().0 == command.name;
     let below = COMMANDS.iter().filter(is_below);
-    let below = below.map(|other| item((page_name(other) + "(1)", other.synopsis))).collect();
+    let below = below
+        .map(|other| item((page_name(other) + "(1)", other.synopsis)))
+        .collect();
     let flags = command.own_flags();
     let flags = flags.iter().chain(command.api_flags());
-    let flags: Vec<_> = flags.map(|flag| item((help::spelling(flag), flag.help))).collect();
+    let flags: Vec<_> = flags
+        .map(|flag| item((help::spelling(flag), flag.help)))
+        .collect();
     for (title, items) in [("OPTIONS", flags), ("COMMANDS", below)] {
         if !items.is_empty() {
             parts.push(format!(".SH {title}\n{}", items.join("\n")));
@@ -77,6 +91,9 @@ fn page(command: &Command) -> String {
 
 /// Text that roff prints as it is.
 fn escaped(text: &str) -> String {
-    let text = text.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq");
+    let text = text
+        .replace('\\', "\\e")
+        .replace('-', "\\-")
+        .replace('\'', "\\(aq");
     text.replace("\n.", "\n\\&.")
 }

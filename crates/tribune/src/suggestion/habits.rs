@@ -4,11 +4,25 @@
 /// Words that stand for each other, in the names of commands and in [`HABITS`].
 pub(super) const SYNONYMS: &[&[&str]] = &[
     &["list", "ls"],
-    &["get", "read", "show", "describe", "info", "inspect", "view", "cat"],
-    &["put", "set", "write", "create", "add", "new", "apply", "publish"],
+    &[
+        "get", "read", "show", "describe", "info", "inspect", "view", "cat",
+    ],
+    &[
+        "put", "set", "write", "create", "add", "new", "apply", "publish",
+    ],
     &["register", "create", "add"],
     &["update", "edit", "modify", "change", "patch"],
-    &["delete", "del", "rm", "remove", "unset", "destroy", "revoke", "deregister", "unregister"],
+    &[
+        "delete",
+        "del",
+        "rm",
+        "remove",
+        "unset",
+        "destroy",
+        "revoke",
+        "deregister",
+        "unregister",
+    ],
     &["services", "service", "svc"],
     &["instances", "instance", "pods", "pod", "endpoints"],
     &["nodes", "node"],
@@ -22,10 +36,16 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("get", &["kv get"]),
     ("put", &["kv put"]),
     ("set", &["kv put"]),
-    ("delete", &["kv delete", "services deregister", "config delete"]),
+    (
+        "delete",
+        &["kv delete", "services deregister", "config delete"],
+    ),
     ("del", &["kv delete"]),
     ("rm", &["kv delete"]),
-    ("list", &["catalog services", "catalog nodes", "kv get -keys"]),
+    (
+        "list",
+        &["catalog services", "catalog nodes", "kv get -keys"],
+    ),
     ("kv list", &["kv get -keys"]),
     ("kv keys", &["kv get -keys"]),
     ("kv tree", &["kv get -recurse"]),
@@ -40,7 +60,10 @@ pub const HABITS: &[(&str, &[&str])] = &[
     // The rest of etcdctl.
     ("members list", &["members", "operator raft list-peers"]),
     ("members add", &["join"]),
-    ("members remove", &["force-leave", "operator raft remove-peer"]),
+    (
+        "members remove",
+        &["force-leave", "operator raft remove-peer"],
+    ),
     ("endpoint health", &["status"]),
     ("endpoint status", &["status", "operator autopilot state"]),
     ("alarm", &["status"]),

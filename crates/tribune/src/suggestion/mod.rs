@@ -21,10 +21,17 @@ pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> 
         let advice = "write the options of a command after its name";
         return Some(format!("\nUnknown option {word:?}; {advice}"));
     }
-    let what = if parent.is_empty() { "command" } else { "subcommand" };
+    let what = if parent.is_empty() {
+        "command"
+    } else {
+        "subcommand"
+    };
     Some(match meant(parent, words).as_slice() {
         [] => format!("\nUnknown {what} {word:?}"),
-        lines => format!("\nUnknown {what} {word:?}; did you mean {}?", alternatives(lines)),
+        lines => format!(
+            "\nUnknown {what} {word:?}; did you mean {}?",
+            alternatives(lines)
+        ),
     })
 }
 
@@ -42,7 +49,9 @@ pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
     let own = command.own_flags();
     let known = Vec::from_iter(own.iter().chain(command.api_flags()).map(|flag| flag.name));
     let habits = FLAG_HABITS.iter().filter(|(typed, _)| *typed == unknown);
-    let by_habit = habits.map(|(_, meant)| *meant).find(|meant| known.contains(meant));
+    let by_habit = habits
+        .map(|(_, meant)| *meant)
+        .find(|meant| known.contains(meant));
     by_habit.or_else(|| nearest(unknown, known).first().copied())
 }
 
@@ -73,7 +82,11 @@ struct Phrase {
 
 fn phrases() -> impl Iterator<Item = Phrase> {
     let habits = HABITS.iter().flat_map(|(typed, lines)| {
-        lines.iter().map(move |line| Phrase { words: typed.split(' ').collect(), omitted: 0, line })
+        lines.iter().map(move |line| Phrase {
+            words: typed.split(' ').collect(),
+            omitted: 0,
+            line,
+        })
     });
     habits.chain(command_phrases())
 }
@@ -82,7 +95,11 @@ fn command_phrases() -> impl Iterator<Item = Phrase> {
     COMMANDS.iter().flat_map(|command| {
         (0..command.words().count()).map(move |omitted| {
             let words = command.words().skip(omitted).collect();
-            Phrase { words, omitted, line: command.name }
+            Phrase {
+                words,
+                omitted,
+                line: command.name,
+            }
         })
     })
 }
@@ -136,23 +153,35 @@ fn best_match(
 /// None unless the phrase is `parent` followed by one or more of the first `words`.
 fn rank(phrase: &Phrase, parent: &str, words: &[String]) -> Option<Rank> {
     let parent = Vec::from_iter(parent.split_whitespace());
-    let rest = phrase.words.strip_prefix(parent.as_slice()).filter(|rest| !rest.is_empty())?;
+    let rest = phrase
+        .words
+        .strip_prefix(parent.as_slice())
+        .filter(|rest| !rest.is_empty())?;
     let mut sum = Distance::default();
     for (typed, known) in words.get(..rest.len())?.iter().zip(rest) {
         let Distance { spelling, synonyms } = distance(typed, known)?;
         sum.spelling += spelling;
         sum.synonyms += synonyms;
     }
-    Some(Rank { word_count: Reverse(rest.len()), distance: sum, omitted: phrase.omitted })
+    Some(Rank {
+        word_count: Reverse(rest.len()),
+        distance: sum,
+        omitted: phrase.omitted,
+    })
 }
 
 /// How far a typed word is from a known one, or from the nearest of its synonyms.
 fn distance(typed: &str, known: &str) -> Option<Distance> {
     let classes = SYNONYMS.iter().filter(|class| class.contains(&known));
-    let forms = classes.flat_map(|class| class.iter().copied()).chain([known]);
+    let forms = classes
+        .flat_map(|class| class.iter().copied())
+        .chain([known]);
     let of_form = |form: &str| {
         let spelling = spelling_distance(typed, form)?;
-        Some(Distance { spelling, synonyms: usize::from(form != known) })
+        Some(Distance {
+            spelling,
+            synonyms: usize::from(form != known),
+        })
     };
     forms.filter_map(of_form).min()
 }

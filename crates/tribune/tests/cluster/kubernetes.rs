@@ -17,16 +17,24 @@ use tribune_testkit::{Agent, AgentCommand, Process, wait_until};
 use crate::{env_number, program, program_path, temp_dir};
 
 const SERVICES: usize = 200;
-const ADDRESSES: [&str; 6] =
-    ["10.0.0.1", "10.0.0.2", "fd00::a", "FD00:0::A", "::ffff:10.0.0.3", "Db.example.test."];
+const ADDRESSES: [&str; 6] = [
+    "10.0.0.1",
+    "10.0.0.2",
+    "fd00::a",
+    "FD00:0::A",
+    "::ffff:10.0.0.3",
+    "Db.example.test.",
+];
 
 /// A second sync knows only what the catalog returns, as the first does after each comparison.
 #[test]
 fn a_sync_rewrites_no_service_of_any_shape() -> Result<()> {
     let seed = env_number("SEED", env_number("PROPTEST_RNG_SEED", 1));
     println!("SEED={seed}");
-    let mut runner =
-        TestRunner::new(Config { rng_seed: RngSeed::Fixed(seed), ..Config::default() });
+    let mut runner = TestRunner::new(Config {
+        rng_seed: RngSeed::Fixed(seed),
+        ..Config::default()
+    });
     let agent = AgentCommand::dev(program_path()).start()?;
     for addresses in ["pods", "consul"] {
         let tree = vec(any_shape(), SERVICES).new_tree(&mut runner);
@@ -34,11 +42,17 @@ fn a_sync_rewrites_no_service_of_any_shape() -> Result<()> {
 
         shapes.push(marker("first"));
         let (written, log) = sync_until("first", &agent, addresses, &shapes)?;
-        ensure!(written > SERVICES / 4 && !log.contains("cannot update"), "SEED={seed}\n{log}");
+        ensure!(
+            written > SERVICES / 4 && !log.contains("cannot update"),
+            "SEED={seed}\n{log}"
+        );
 
         shapes.push(marker("second"));
         let (written, log) = sync_until("second", &agent, addresses, &shapes)?;
-        ensure!(written == 1 && log.contains(" removed=0"), "SEED={seed}\n{log}");
+        ensure!(
+            written == 1 && log.contains(" removed=0"),
+            "SEED={seed}\n{log}"
+        );
         agent.put("/v1/catalog/deregister", r#"{"Node": "k8s-sync"}"#)?;
     }
     Ok(())
@@ -58,7 +72,10 @@ fn marker(name: &str) -> Shape {
         "spec": { "type": "NodePort" },
     });
     let slice = json!({ "endpoints": [{ "addresses": ["10.0.0.1"], "nodeName": "a" }] });
-    Shape { service, slices: vec![slice] }
+    Shape {
+        service,
+        slices: vec![slice],
+    }
 }
 
 /// Runs a sync until it has registered the marker. Returns the count of its writes, and its log.
@@ -83,14 +100,23 @@ fn sync_until(
     });
     fs::write(&kubeconfig, content.to_string())?;
     let mut command = program(&["sync-kubernetes", "-all", "-cluster-name=c"]);
-    command.args(["-addresses", addresses, "-http-addr", &agent.http.to_string()]);
+    command.args([
+        "-addresses",
+        addresses,
+        "-http-addr",
+        &agent.http.to_string(),
+    ]);
     let mut sync = Process::spawn("sync", command.arg("-kubeconfig").arg(kubeconfig), None)?;
 
     let mut written = 0;
     wait_until("the end of the update with the marker", || {
         sync.check_running()?;
         let instances = instances()?;
-        ensure!(instances.iter().any(|row| row["Service"] == marker), "{}", sync.last_lines());
+        ensure!(
+            instances.iter().any(|row| row["Service"] == marker),
+            "{}",
+            sync.last_lines()
+        );
         written = registrations(&sync.log())?;
         ensure!(before + written >= instances.len(), "{}", sync.last_lines());
         Ok(())
@@ -99,14 +125,27 @@ fn sync_until(
 }
 
 fn registrations(log: &str) -> Result<usize> {
-    let count = |rest: &str| Ok(rest.split_once(' ').context("half a line")?.0.parse::<usize>()?);
+    let count = |rest: &str| {
+        Ok(rest
+            .split_once(' ')
+            .context("half a line")?
+            .0
+            .parse::<usize>()?)
+    };
     log.split(" registered=").skip(1).map(count).sum()
 }
 
 /// Starts an API server whose watches stay open and silent.
 fn serve(shapes: &[Shape]) -> Result<SocketAddr> {
     let (mut services, mut slices) = (Vec::new(), Vec::new());
-    for (number, Shape { mut service, slices: own }) in shapes.iter().cloned().enumerate() {
+    for (
+        number,
+        Shape {
+            mut service,
+            slices: own,
+        },
+    ) in shapes.iter().cloned().enumerate()
+    {
         let name = format!("s{number}");
         service["metadata"]["name"] = json!(name);
         service["metadata"]["namespace"] = json!("shop");
@@ -122,8 +161,15 @@ fn serve(shapes: &[Shape]) -> Result<SocketAddr> {
         let addresses = json!([{ "type": kind, "address": address }]);
         json!({ "metadata": { "name": name }, "status": { "addresses": addresses } })
     };
-    let nodes = vec![node("a", "InternalIP", "10.1.0.1"), node("b", "ExternalIP", "2001:db8::1")];
-    let lists = [("/services?", services), ("/endpointslices?", slices), ("/nodes?", nodes)];
+    let nodes = vec![
+        node("a", "InternalIP", "10.1.0.1"),
+        node("b", "ExternalIP", "2001:db8::1"),
+    ];
+    let lists = [
+        ("/services?", services),
+        ("/endpointslices?", slices),
+        ("/nodes?", nodes),
+    ];
 
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
@@ -137,8 +183,11 @@ fn serve(shapes: &[Shape]) -> Result<SocketAddr> {
             if head.contains("watch=true") {
                 watches.push(stream);
             } else if let Some((_, items)) = lists.iter().find(|(path, _)| head.contains(path)) {
-                stream
-                    .write_all(json!({ "kind": "List", "items": items }).to_string().as_bytes())?;
+                stream.write_all(
+                    json!({ "kind": "List", "items": items })
+                        .to_string()
+                        .as_bytes(),
+                )?;
             }
         }
     });
@@ -152,7 +201,13 @@ fn any_shape() -> impl Strategy<Value = Shape> {
         .prop_map(|(key, address)| json!({ key: address }));
     let slice = (any_ports(), vec(any_endpoint(), 0..4))
         .prop_map(|(ports, endpoints)| json!({ "ports": ports, "endpoints": endpoints }));
-    let parts = (any_annotations(), kind, any_ports(), external_ips, vec(ingress, 0..3));
+    let parts = (
+        any_annotations(),
+        kind,
+        any_ports(),
+        external_ips,
+        vec(ingress, 0..3),
+    );
     (parts, vec(slice, 0..3)).prop_map(|((annotations, kind, ports, ips, ingress), slices)| {
         let service = json!({
             "metadata": { "annotations": annotations },
@@ -167,7 +222,11 @@ fn any_ports() -> impl Strategy<Value = Value> {
     let number = select(&[None, Some(80), Some(65535)][..]);
     (subsequence(&["", "http", "admin"][..], 0..=3), number).prop_map(|(names, number)| {
         let port = |name| json!({ "name": name, "port": number, "nodePort": 30080 });
-        if names.is_empty() { Value::Null } else { names.into_iter().map(port).collect() }
+        if names.is_empty() {
+            Value::Null
+        } else {
+            names.into_iter().map(port).collect()
+        }
     })
 }
 

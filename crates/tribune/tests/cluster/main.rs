@@ -1,7 +1,11 @@
 //! Tests that start agents as real processes, with one module for each feature. They are one test
 //! program, so that they all wait side by side.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a tool tells its user"
+)]
 #![expect(
     clippy::expect_used,
     clippy::panic,
@@ -45,12 +49,17 @@ fn program_path() -> PathBuf {
         return env!("CARGO_BIN_EXE_tribune").into();
     };
     // Cargo starts tests in their crate, and users name the program from the workspace.
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(path)
 }
 
 /// A number that the environment may set.
 fn env_number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
+    std::env::var(name)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(otherwise)
 }
 
 fn temp_dir() -> TempDir {
@@ -78,7 +87,11 @@ fn stop(mut agent: Agent) {
 /// The program with these arguments, with its output captured.
 fn program(words: &[&str]) -> Command {
     let mut command = command(program_path());
-    command.args(words).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    command
+        .args(words)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null());
     command
 }
 

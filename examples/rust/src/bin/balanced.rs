@@ -3,7 +3,11 @@
 //! `cargo run -p tribune-examples --bin balanced -- [service]`
 
 #![forbid(unsafe_code)]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it shows what it does")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "it shows what it does"
+)]
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -24,7 +28,9 @@ async fn main() -> ExitCode {
 }
 
 async fn run() -> Result<(), Box<dyn Error>> {
-    let name = std::env::args().nth(1).unwrap_or_else(|| "my-service".to_string());
+    let name = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "my-service".to_string());
     let service = Client::from_env()?.balanced(name);
     for _ in 0..REQUESTS {
         let answer = service.request(get).await?;
@@ -35,6 +41,8 @@ async fn run() -> Result<(), Box<dyn Error>> {
 
 /// A GET changes nothing, so it may be repeated at another instance.
 async fn get(address: String) -> Result<String, Failure> {
-    let answer = tribune_examples::call(&address).await.map_err(Failure::repeatable)?;
+    let answer = tribune_examples::call(&address)
+        .await
+        .map_err(Failure::repeatable)?;
     Ok(format!("{address} says {answer:?}"))
 }

@@ -5,7 +5,11 @@
 //! `cargo run -p tribune-examples --bin config -- set <greeting>`
 
 #![forbid(unsafe_code)]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it shows what it does")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "it shows what it does"
+)]
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -32,7 +36,12 @@ async fn main() -> ExitCode {
 async fn run() -> Result<(), Box<dyn Error>> {
     let client = Client::from_env()?;
     let words: Vec<String> = std::env::args().skip(1).collect();
-    match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+    match words
+        .iter()
+        .map(String::as_str)
+        .collect::<Vec<_>>()
+        .as_slice()
+    {
         [] | ["serve"] => serve(client, LISTEN_DEFAULT).await,
         ["serve", address] => serve(client, address).await,
         ["set", greeting] => set(&client, greeting).await,
@@ -76,8 +85,16 @@ async fn follow(client: &Client, greeting: &watch::Sender<String>) {
 /// and the index makes the write fail if the key changed meanwhile. One of them would be enough.
 async fn set(client: &Client, greeting: &str) -> Result<(), Box<dyn Error>> {
     let held = client.lock(LOCK).value("config set").acquire().await?;
-    let index = client.kv().get(KEY).await?.map_or(0, |pair| pair.modify_index);
+    let index = client
+        .kv()
+        .get(KEY)
+        .await?
+        .map_or(0, |pair| pair.modify_index);
     let written = client.kv().cas(KEY, greeting, index).await?;
     held.release().await?;
-    if written { Ok(()) } else { Err("somebody else changed it in between".into()) }
+    if written {
+        Ok(())
+    } else {
+        Err("somebody else changed it in between".into())
+    }
 }

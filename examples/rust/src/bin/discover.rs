@@ -5,7 +5,11 @@
 //! `$CONSUL_DNS_ADDR`, or 127.0.0.1:8600.
 
 #![forbid(unsafe_code)]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it shows what it does")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "it shows what it does"
+)]
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -30,7 +34,9 @@ async fn main() -> ExitCode {
 }
 
 async fn run() -> Result<(), Box<dyn Error>> {
-    let service = std::env::args().nth(1).unwrap_or_else(|| "my-service".to_string());
+    let service = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "my-service".to_string());
     let client = Client::from_env()?;
     let address = timeout(WAIT_MAX, first_healthy(&client, &service)).await??;
     let answer = tribune_examples::call(&address).await?;
@@ -38,7 +44,10 @@ async fn run() -> Result<(), Box<dyn Error>> {
 
     let server = std::env::var("CONSUL_DNS_ADDR").unwrap_or_else(|_| "127.0.0.1:8600".to_string());
     let instances = dns::instances(server.parse()?, &service).await?;
-    let address = instances.first().ok_or("DNS knows of no healthy instance")?.to_string();
+    let address = instances
+        .first()
+        .ok_or("DNS knows of no healthy instance")?
+        .to_string();
     let answer = tribune_examples::call(&address).await?;
     println!("dns: {address} says {answer:?}");
     Ok(())

@@ -3,7 +3,11 @@
 //! `cargo run -p tribune-examples --bin register -- [port]`
 
 #![forbid(unsafe_code)]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it shows what it does")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "it shows what it does"
+)]
 
 use std::error::Error;
 use std::process::ExitCode;

@@ -74,13 +74,18 @@ impl Connections {
             } else {
                 REMOTE_CONNECTIONS_MAX
             };
-            let Ok(_slot) = self.clients.take(client.ip(), most, &self.limits.connections) else {
+            let Ok(_slot) = self
+                .clients
+                .take(client.ip(), most, &self.limits.connections)
+            else {
                 let why =
                     format!("the agent has too many connections, or {most} from this address");
                 return self.streams.report_refusal(client, "", &why);
             };
             // A health check connects, and sends nothing.
-            let Ok(true) = timeout(IDLE_TIME_MAX, socket.bytes_came()).await else { return };
+            let Ok(true) = timeout(IDLE_TIME_MAX, socket.bytes_came()).await else {
+                return;
+            };
             let _memory = match memory::reserve(Holder::Connection, CONNECTION_BYTES) {
                 Ok(memory) => memory,
                 Err(why) => return self.streams.report_refusal(client, "", &why.to_string()),
@@ -92,9 +97,12 @@ impl Connections {
             if start == *PREFACE {
                 Box::pin(self.serve_http2(socket, client)).await;
             } else if start[0] == TLS_HANDSHAKE {
-                self.streams.report_refusal(client, "", "it uses TLS, and this port does not");
+                self.streams
+                    .report_refusal(client, "", "it uses TLS, and this port does not");
             } else {
-                self.proxies.serve(socket, client, Bytes::copy_from_slice(&start)).await;
+                self.proxies
+                    .serve(socket, client, Bytes::copy_from_slice(&start))
+                    .await;
             }
         })
     }
@@ -147,6 +155,9 @@ async fn open(mut socket: Socket, tls: Option<Tls>) -> Option<(Socket, [u8; 3])>
         socket = tls.open(socket, IDLE_TIME_MAX).await?;
     }
     let mut start = [0; 3];
-    timeout(IDLE_TIME_MAX, socket.read_exact(&mut start)).await.ok()?.ok()?;
+    timeout(IDLE_TIME_MAX, socket.read_exact(&mut start))
+        .await
+        .ok()?
+        .ok()?;
     Some((socket, start))
 }

@@ -83,8 +83,10 @@ impl Requests {
 
     /// Counts the names of services that the stream keeps until it ends.
     pub fn count_names(&mut self, names: &[String]) {
-        self.client_bytes +=
-            names.iter().map(|name| 2 * size_of::<String>() + name.len()).sum::<usize>();
+        self.client_bytes += names
+            .iter()
+            .map(|name| 2 * size_of::<String>() + name.len())
+            .sum::<usize>();
     }
 
     /// To be called after a session has received a request.
@@ -103,14 +105,19 @@ impl Requests {
     }
 
     fn reserve(&mut self) -> Result<(), Status> {
-        Ok(self.memory.resize(self.client_bytes + self.session_bytes + self.received.capacity())?)
+        Ok(self
+            .memory
+            .resize(self.client_bytes + self.session_bytes + self.received.capacity())?)
     }
 }
 
 fn take_opening(all: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, Status> {
-    all.clone().try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX)).map_err(|_| {
-        let mib = OPENING_BYTES_MAX >> 20;
-        let why = format!("the streams that are starting have sent more than {mib} MiB: try again");
-        Status::new(Code::Unavailable, why)
-    })
+    all.clone()
+        .try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))
+        .map_err(|_| {
+            let mib = OPENING_BYTES_MAX >> 20;
+            let why =
+                format!("the streams that are starting have sent more than {mib} MiB: try again");
+            Status::new(Code::Unavailable, why)
+        })
 }

@@ -29,16 +29,25 @@ pub(super) enum Code {
 }
 
 impl Status {
-    pub const CLOSED: Status = Status { code: Code::Ok, message: String::new() };
+    pub const CLOSED: Status = Status {
+        code: Code::Ok,
+        message: String::new(),
+    };
 
     pub fn new(code: Code, message: impl ToString) -> Status {
-        Status { code, message: message.to_string() }
+        Status {
+            code,
+            message: message.to_string(),
+        }
     }
 
     pub fn trailers(&self) -> HeaderMap {
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", (self.code as u16).into());
-        if let Ok(message) = utf8_percent_encode(&self.message, ESCAPED).to_string().parse() {
+        if let Ok(message) = utf8_percent_encode(&self.message, ESCAPED)
+            .to_string()
+            .parse()
+        {
             trailers.insert("grpc-message", message);
         }
         trailers

@@ -53,7 +53,14 @@ pub(super) struct Streams {
 
 impl Streams {
     pub fn new(handle: Arc<ApiHandle>) -> Streams {
-        let counter = |name| handle.api().monitoring.telemetry.registry().counter(name, Vec::new());
+        let counter = |name| {
+            handle
+                .api()
+                .monitoring
+                .telemetry
+                .registry()
+                .counter(name, Vec::new())
+        };
         Streams {
             slots: Semaphore::new(STREAMS_MAX),
             opening: Semaphore::new(OPENING_BYTES_MAX).into(),
@@ -83,7 +90,9 @@ impl Streams {
                     )
                 };
                 let _slot = self.slots.try_acquire().map_err(full)?;
-                stream.run(sender.insert(respond.send_response(response_head(), false)?)).await
+                stream
+                    .run(sender.insert(respond.send_response(response_head(), false)?))
+                    .await
             }
             .await;
             if status.code != Code::Ok && !self.handle.api().lifecycle.ending.is_cancelled() {
@@ -101,7 +110,10 @@ impl Streams {
     }
 
     pub fn report_refusal(&self, address: SocketAddr, client: &str, why: &str) {
-        let mut last = self.last_refusal.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self
+            .last_refusal
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if last.is_some_and(|at| at.elapsed() < REFUSAL_LOG_PAUSE) {
             return tracing::debug!(client, %address, why, "refused an xDS client");
         }
@@ -123,14 +135,19 @@ impl Streams {
         let mut first = timeout(WAIT_MAX, requests.next()).await.map_err(late)??;
         let (api, node) = (self.handle.api(), first.node.take().unwrap_or_default());
         id.clone_from(&node.id);
-        let given =
-            [caller, Caller::from(&*node.token)].into_iter().find(|given| !given.is_anonymous());
+        let given = [caller, Caller::from(&*node.token)]
+            .into_iter()
+            .find(|given| !given.is_anonymous());
         let uses_default = given.is_none();
         let caller = given.unwrap_or_else(|| api.security.access.default_token());
         let mut tokens = api.security.access.tokens.subscribe();
         let used = caller.clone();
         let replaced = boxed(async move {
-            drop(tokens.wait_for(|tokens| uses_default && tokens.default != used).await);
+            drop(
+                tokens
+                    .wait_for(|tokens| uses_default && tokens.default != used)
+                    .await,
+            );
         });
         let program = node.program.clone();
         let request = ProxyRequest {
@@ -248,7 +265,10 @@ impl Stream<'_> {
         let reaction = self.session.receive(request)?;
         self.requests.count_session(&self.session)?;
         let mut client = self.presence.lock();
-        let current = self.session.rejections().map(|(kind, why)| (kind.name(), why.clone()));
+        let current = self
+            .session
+            .rejections()
+            .map(|(kind, why)| (kind.name(), why.clone()));
         let earlier = std::mem::replace(&mut client.rejections, current.collect_map());
         match reaction {
             Some(Reaction::Rejected(kind, why)) => {
@@ -269,7 +289,10 @@ impl Stream<'_> {
             _ => {}
         }
         if !earlier.is_empty() && client.rejections.is_empty() {
-            tracing::info!(client = client.id, "an xDS client accepts its configuration again");
+            tracing::info!(
+                client = client.id,
+                "an xDS client accepts its configuration again"
+            );
         }
         Ok(())
     }
@@ -277,7 +300,12 @@ impl Stream<'_> {
 
 /// Sends no faster than the client reads.
 async fn send(sender: &mut SendStream<Bytes>, mut frame: Bytes) -> Result<(), Status> {
-    let late = |_| Status::new(Code::DeadlineExceeded, "the client does not read its responses");
+    let late = |_| {
+        Status::new(
+            Code::DeadlineExceeded,
+            "the client does not read its responses",
+        )
+    };
     while !frame.is_empty() {
         sender.reserve_capacity(frame.len());
         while sender.capacity() == 0 {
@@ -295,6 +323,7 @@ fn token_replaced() -> Status {
 
 fn response_head() -> hyper::Response<()> {
     let mut head = hyper::Response::new(());
-    head.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    head.headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     head
 }

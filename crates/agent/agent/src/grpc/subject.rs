@@ -88,7 +88,10 @@ impl Subject {
             access::refuse_blocked(&api, "/v1/health/service/")?;
             let mut readable = direct::readable(api.mesh(), caller.clone(), false).await?;
             direct = Some(Direct {
-                client: DirectClient { is_grpc, zone: node.zone },
+                client: DirectClient {
+                    is_grpc,
+                    zone: node.zone,
+                },
                 is_envoy: node.program == "envoy",
                 chosen: node.services,
                 lists_services: false,
@@ -121,7 +124,9 @@ impl Subject {
                 .direct
                 .as_ref()
                 .is_some_and(|direct| direct.lists_services && direct.readable.services.is_none());
-            self.feeds.values().for_each(|feed| all.extend(&feed.snapshot));
+            self.feeds
+                .values()
+                .for_each(|feed| all.extend(&feed.snapshot));
             if let Some(direct) = &self.direct {
                 all.keep_clusters(&direct.clusters);
             }
@@ -139,16 +144,24 @@ impl Subject {
     }
 
     pub fn warnings(&self) -> Vec<String> {
-        self.feeds.values().flat_map(|feed| feed.inputs.warnings()).take(WARNINGS_MAX).collect()
+        self.feeds
+            .values()
+            .flat_map(|feed| feed.inputs.warnings())
+            .take(WARNINGS_MAX)
+            .collect()
     }
 
     /// Follows the services that the client now asks for, and no others.
     pub fn follow(&mut self, session: &Session) -> Result<(), Status> {
-        let Some(direct) = &mut self.direct else { return Ok(()) };
+        let Some(direct) = &mut self.direct else {
+            return Ok(());
+        };
         for name in session.names(ResourceType::Listeners).chain(&direct.chosen) {
             direct.readable.require(name).map_err(HttpError::from)?;
         }
-        let kinds = ResourceType::ALL.into_iter().filter(|kind| *kind != ResourceType::Secrets);
+        let kinds = ResourceType::ALL
+            .into_iter()
+            .filter(|kind| *kind != ResourceType::Secrets);
         let mut wanted = BTreeSet::from_iter(kinds.flat_map(|kind| session.names(kind)).cloned());
         let mut clusters = BTreeSet::new();
         if session.wants_all(ResourceType::Clusters) {
@@ -156,17 +169,27 @@ impl Subject {
                 direct.next_readable = direct::readable(self.api.mesh(), self.caller.clone(), true);
                 self.snapshot = None;
             }
-            let routed =
-                session.names(ResourceType::Routes).filter_map(|name| self.feeds.get(name));
-            let listed = direct.chosen.iter().chain(direct.readable.services.iter().flatten());
+            let routed = session
+                .names(ResourceType::Routes)
+                .filter_map(|name| self.feeds.get(name));
+            let listed = direct
+                .chosen
+                .iter()
+                .chain(direct.readable.services.iter().flatten());
             clusters.extend(
-                listed.chain(routed.flat_map(|feed| feed.snapshot.routed_clusters())).cloned(),
+                listed
+                    .chain(routed.flat_map(|feed| feed.snapshot.routed_clusters()))
+                    .cloned(),
             );
         }
         clusters.extend(session.names(ResourceType::Clusters).cloned());
         wanted.extend(clusters.iter().cloned());
         let may_follow_all = direct.is_envoy || session.wants_all(ResourceType::Clusters);
-        let most = if may_follow_all { SERVICES_PER_STREAM_MAX } else { NAMED_SERVICES_MAX };
+        let most = if may_follow_all {
+            SERVICES_PER_STREAM_MAX
+        } else {
+            NAMED_SERVICES_MAX
+        };
         if wanted.len() > most {
             let why = format!("the stream follows more than {most} services");
             return Err(Status::new(Code::ResourceExhausted, why));
@@ -184,7 +207,8 @@ impl Subject {
                 };
                 let slot = direct.slots.clone().try_acquire_owned().map_err(full)?;
                 let updates = feed::of_service(self.api.mesh(), self.caller.clone(), name.clone())?;
-                self.feeds.insert(name, Feed::new(updates, direct.client.is_grpc, Some(slot)));
+                self.feeds
+                    .insert(name, Feed::new(updates, direct.client.is_grpc, Some(slot)));
             }
         }
         Ok(())
@@ -192,12 +216,20 @@ impl Subject {
 
     /// Returns when the snapshot may differ. Nothing is lost if the future is dropped.
     pub async fn changed(&mut self) -> Result<(), Status> {
-        let deadline = self.feeds.values().filter_map(|feed| feed.inputs.deadline()).min();
+        let deadline = self
+            .feeds
+            .values()
+            .filter_map(|feed| feed.inputs.deadline())
+            .min();
         let mut expiry = std::pin::pin!(until(deadline.map(|time| self.started + time)));
         poll_fn(|context| {
             let is_due = expiry.as_mut().poll(context).is_ready();
             self.take_changes(context)?;
-            if is_due || self.snapshot.is_none() { Poll::Ready(Ok(())) } else { Poll::Pending }
+            if is_due || self.snapshot.is_none() {
+                Poll::Ready(Ok(()))
+            } else {
+                Poll::Pending
+            }
         })
         .await
     }
@@ -245,14 +277,21 @@ impl Subject {
     /// To be called when the client has accepted all that it was sent.
     pub fn confirm(&self) {
         if let Some(feed) = self.feeds.get(&self.id).filter(|_| self.is_proxy()) {
-            self.api.caches.mesh.roster.confirm(feed.inputs.plan_version(), None);
+            self.api
+                .caches
+                .mesh
+                .roster
+                .confirm(feed.inputs.plan_version(), None);
         }
     }
 
     /// Runs the proxy's health check now, so that it gets traffic without a wait.
     pub fn report_listening(&self) -> impl Future<Output = ()> + use<> {
-        let report =
-            accept(self.api.clone(), self.caller.clone(), Report::Listening(self.id.clone()));
+        let report = accept(
+            self.api.clone(),
+            self.caller.clone(),
+            Report::Listening(self.id.clone()),
+        );
         // If this fails, the check still runs at its usual time.
         async { drop(report.await) }
     }
@@ -260,14 +299,23 @@ impl Subject {
 
 impl Feed {
     fn new(updates: Updates, is_grpc: bool, slot: Option<OwnedSemaphorePermit>) -> Feed {
-        Feed { updates, inputs: Inputs::new(is_grpc), snapshot: Snapshot::loading(), _slot: slot }
+        Feed {
+            updates,
+            inputs: Inputs::new(is_grpc),
+            snapshot: Snapshot::loading(),
+            _slot: slot,
+        }
     }
 }
 
 /// The time from the signing of an update's certificate to its expiry.
 fn certificate_life(update: &Update) -> Option<Duration> {
-    let Update::Certificate(certificate) = update else { return None };
-    let leaf = CertificateInfo::parse_pem(certificate.chain.as_bytes()).into_iter().next()?;
+    let Update::Certificate(certificate) = update else {
+        return None;
+    };
+    let leaf = CertificateInfo::parse_pem(certificate.chain.as_bytes())
+        .into_iter()
+        .next()?;
     let life_s = leaf.not_after_s - built_in::made_at_s(leaf.not_before_s);
     life_s.try_into().ok().map(Duration::from_secs)
 }

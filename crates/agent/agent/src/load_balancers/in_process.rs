@@ -21,11 +21,19 @@ pub struct InProcess(pub Arc<ApiHandle>);
 
 impl AgentApi for InProcess {
     fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
-        Box::pin(watches::fetch(&self.0, self.0.api().security.access.dns_token(), target))
+        Box::pin(watches::fetch(
+            &self.0,
+            self.0.api().security.access.dns_token(),
+            target,
+        ))
     }
 
     fn fetch_identity(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
-        let request = ClusterRequest { method: Method::GET, target, body: Bytes::new() };
+        let request = ClusterRequest {
+            method: Method::GET,
+            target,
+            body: Bytes::new(),
+        };
         Box::pin(send(self.0.clone(), request))
     }
 
@@ -35,8 +43,13 @@ impl AgentApi for InProcess {
         params: Vec<(&'static str, String)>,
     ) -> BoxFuture<'_, Result<Parts, Error>> {
         let caller = self.0.api().security.access.dns_token();
-        let mut call = Call { caller, ..Call::in_process(Method::GET, "", Bytes::new()) };
-        params.into_iter().for_each(|(name, value)| call.params.push(name, value));
+        let mut call = Call {
+            caller,
+            ..Call::in_process(Method::GET, "", Bytes::new())
+        };
+        params
+            .into_iter()
+            .for_each(|(name, value)| call.params.push(name, value));
         Box::pin(async move {
             let reply = self.0.answer(route, call).await;
             let refusal = || Error::refusal(reply.status.as_u16(), &reply.body);
@@ -57,8 +70,14 @@ impl AgentApi for InProcess {
 }
 
 async fn send(handle: Arc<ApiHandle>, request: ClusterRequest) -> Result<Fetched, Error> {
-    let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
+    let (path, query) = request
+        .target
+        .split_once('?')
+        .unwrap_or((&request.target, ""));
     let caller = handle.api().security.access.agent_token();
-    let call = Call { caller, ..Call::in_process(request.method, query, request.body) };
+    let call = Call {
+        caller,
+        ..Call::in_process(request.method, query, request.body)
+    };
     Ok(watches::fetched(handle.answer(path, call).await))
 }

@@ -45,7 +45,10 @@ pub struct LoadBalancers {
 #[derive(Clone, Copy)]
 pub enum Owner<'a> {
     Agent(&'a RuntimeConfig),
-    Command { balancers: &'a [BalancerConfig], place: &'a Place },
+    Command {
+        balancers: &'a [BalancerConfig],
+        place: &'a Place,
+    },
 }
 
 /// The balancers of a configuration, which are not in use yet.
@@ -83,7 +86,12 @@ enum Ready {
 
 impl LoadBalancers {
     pub fn new(api: Arc<dyn AgentApi>, observers: Observers) -> LoadBalancers {
-        LoadBalancers { api, observers, running: Vec::new(), ending: Vec::new() }
+        LoadBalancers {
+            api,
+            observers,
+            running: Vec::new(),
+            ending: Vec::new(),
+        }
     }
 
     pub fn of_agent(handle: Arc<ApiHandle>) -> LoadBalancers {
@@ -103,7 +111,11 @@ impl LoadBalancers {
         let mut prepared = Vec::new();
         for config in configs {
             let is_optional = config.balancer().is_optional;
-            let time_max = if is_optional { time_max.min(ENDING_TIME_OPTIONAL) } else { time_max };
+            let time_max = if is_optional {
+                time_max.min(ENDING_TIME_OPTIONAL)
+            } else {
+                time_max
+            };
             match self.prepare_one(config, owner, time_max, &prepared).await {
                 Ok(next) => prepared.push(next),
                 Err(error) if is_optional => tracing::warn!(
@@ -144,14 +156,24 @@ impl LoadBalancers {
         };
         let mut sockets = Vec::new();
         for address in addresses {
-            let taken = others.iter().flat_map(|other| &other.setup.sockets).chain(&sockets);
+            let taken = others
+                .iter()
+                .flat_map(|other| &other.setup.sockets)
+                .chain(&sockets);
             let taken = Vec::from_iter(taken.filter_map(|socket| socket.local_addr().ok()));
-            let open = self.running.iter().flat_map(|running| running.setup.ports());
+            let open = self
+                .running
+                .iter()
+                .flat_map(|running| running.setup.ports());
             let mut open = open.filter(|(configured, _)| *configured == address);
             let is_free = |socket: &TcpListener| {
-                socket.local_addr().is_ok_and(|bound| !taken.contains(&bound))
+                socket
+                    .local_addr()
+                    .is_ok_and(|bound| !taken.contains(&bound))
             };
-            let kept = open.find(|(_, socket)| is_free(socket)).map(|(_, kept)| kept.try_clone());
+            let kept = open
+                .find(|(_, socket)| is_free(socket))
+                .map(|(_, kept)| kept.try_clone());
             drop(open);
             sockets.push(match kept {
                 Some(socket) => socket?,
@@ -159,7 +181,15 @@ impl LoadBalancers {
             });
         }
         let earlier = earlier.map(|(position, _)| position);
-        Ok(Next { setup: Setup { config, place, sockets }, earlier, ready })
+        Ok(Next {
+            setup: Setup {
+                config,
+                place,
+                sockets,
+            },
+            earlier,
+            ready,
+        })
     }
 
     async fn open(
@@ -177,10 +207,12 @@ impl LoadBalancers {
             let failed = |error| format!("cannot listen on {shown}: {error}").into();
             return listen(&address, time_max).await.map_err(failed);
         };
-        let socket = ports::listen_in_agent(address, agent, time_max).await.map_err(|error| {
-            let own_addresses = self.addresses().into_iter().map(|(_, address)| address);
-            ports::cannot_listen(address, &error, own_addresses)
-        })?;
+        let socket = ports::listen_in_agent(address, agent, time_max)
+            .await
+            .map_err(|error| {
+                let own_addresses = self.addresses().into_iter().map(|(_, address)| address);
+                ports::cannot_listen(address, &error, own_addresses)
+            })?;
         let service = match config {
             BalancerConfig::Plain(settings) => Some(settings.service.as_str()),
             BalancerConfig::FrontDoor(_) => None,
@@ -197,7 +229,12 @@ impl LoadBalancers {
     pub fn replace(&mut self, prepared: Prepared) -> Result<(), Failure> {
         let mut earlier_ones = Vec::from_iter(self.running.drain(..).map(Some));
         let mut failures = Vec::new();
-        for Next { setup, earlier, ready } in prepared.0 {
+        for Next {
+            setup,
+            earlier,
+            ready,
+        } in prepared.0
+        {
             let earlier = earlier.and_then(|position| earlier_ones.get_mut(position)?.take());
             let mut balancer = earlier.map(|running| running.balancer);
             if let Some(ready) = ready
@@ -205,7 +242,8 @@ impl LoadBalancers {
             {
                 failures.push(format!("{}: {error}", setup.name()));
             }
-            self.running.extend(balancer.map(|balancer| Running { setup, balancer }));
+            self.running
+                .extend(balancer.map(|balancer| Running { setup, balancer }));
         }
         self.observers.replace(self.running_observers());
         self.ending.retain(|ending| !ending.is_finished());
@@ -215,7 +253,11 @@ impl LoadBalancers {
             }
             self.end(balancer);
         }
-        if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) }
+        if failures.is_empty() {
+            Ok(())
+        } else {
+            Err(failures.join("; ").into())
+        }
     }
 
     /// An observer for each running balancer. The plain ones come first.
@@ -250,7 +292,10 @@ impl LoadBalancers {
             }
             (Ready::FrontDoor(ready), Some(Balancer::FrontDoor(running))) => {
                 let changed = running.change(*ready, sockets);
-                running.take_replaced().into_iter().for_each(|proxy| self.end(proxy));
+                running
+                    .take_replaced()
+                    .into_iter()
+                    .for_each(|proxy| self.end(proxy));
                 changed?;
             }
             (Ready::FrontDoor(ready), balancer) => {
@@ -268,9 +313,12 @@ impl LoadBalancers {
         for Running { setup, .. } in &self.running {
             let names = match &setup.config {
                 BalancerConfig::Plain(settings) => vec![&settings.service],
-                BalancerConfig::FrontDoor(front_door) => {
-                    front_door.settings.listeners.iter().map(|listener| &listener.name).collect()
-                }
+                BalancerConfig::FrontDoor(front_door) => front_door
+                    .settings
+                    .listeners
+                    .iter()
+                    .map(|listener| &listener.name)
+                    .collect(),
             };
             for (name, (mut address, socket)) in names.into_iter().zip(setup.ports()) {
                 // For `0.0.0.0`, the socket may have `::`.
@@ -291,7 +339,11 @@ impl LoadBalancers {
             self.end(balancer);
         }
         futures_util::future::join_all(work).await;
-        let wait = move || self.ending.into_iter().for_each(|ending| drop(ending.join()));
+        let wait = move || {
+            self.ending
+                .into_iter()
+                .for_each(|ending| drop(ending.join()))
+        };
         // It fails only if the runtime ends.
         let _ = spawn_blocking(wait).await;
     }
@@ -299,7 +351,8 @@ impl LoadBalancers {
     /// Completes the requests of a balancer on a thread of its own, since that may take long.
     fn end(&mut self, balancer: impl Send + 'static) {
         // Without a thread, the end of the requests keeps the caller waiting.
-        self.ending.extend(spawn_thread("balancer end", move || drop(balancer)).ok());
+        self.ending
+            .extend(spawn_thread("balancer end", move || drop(balancer)).ok());
     }
 }
 
@@ -312,14 +365,25 @@ impl Owner<'_> {
     }
 
     fn place(self) -> Place {
-        let RuntimeConfig { node, role, dev, .. } = match self {
+        let RuntimeConfig {
+            node, role, dev, ..
+        } = match self {
             Owner::Agent(config) => config,
             Owner::Command { place, .. } => return place.clone(),
         };
         let (region, zone) = (node.region.clone(), node.zone.clone());
-        let instance = Instance { node: node.name.clone(), region, zone, ..Instance::default() };
+        let instance = Instance {
+            node: node.name.clone(),
+            region,
+            zone,
+            ..Instance::default()
+        };
         let data_dir = role.data_dir.clone().filter(|_| !dev);
-        Place { instance, datacenter: node.datacenter.clone(), data_dir }
+        Place {
+            instance,
+            datacenter: node.datacenter.clone(),
+            data_dir,
+        }
     }
 }
 
@@ -328,12 +392,17 @@ impl Running {
     fn is_continued_by(&self, config: &BalancerConfig) -> bool {
         let (own, addresses) = (&self.setup.config, config.addresses());
         std::mem::discriminant(own) == std::mem::discriminant(config)
-            && own.addresses().iter().any(|address| addresses.contains(address))
+            && own
+                .addresses()
+                .iter()
+                .any(|address| addresses.contains(address))
     }
 
     /// A front door never is: each reload reads its files and opens its log again.
     fn is_current(&self, config: &BalancerConfig, place: &Place) -> bool {
-        let Balancer::Plain(plain) = &self.balancer else { return false };
+        let Balancer::Plain(plain) = &self.balancer else {
+            return false;
+        };
         (&self.setup.config, &self.setup.place) == (config, place)
             && plain.has_current_files(config.balancer())
     }
@@ -374,16 +443,36 @@ mod tests {
         let api: Arc<dyn AgentApi> = Arc::new(RemoteAgent::new(client));
         // Without a service it sends no request, and without a socket it cannot start.
         let next = |listen: &str| {
-            let settings = LoadBalancer { listen: listen.to_owned(), ..LoadBalancer::default() };
+            let settings = LoadBalancer {
+                listen: listen.to_owned(),
+                ..LoadBalancer::default()
+            };
             let ready = plain::Ready::new(&settings, Instance::default(), api.clone()).unwrap();
-            let config = BalancerConfig::Plain(LoadBalancer { service: "web".into(), ..settings });
-            let setup = Setup { config, place: Place::default(), sockets: Vec::new() };
-            Next { setup, earlier: None, ready: Some(Ready::Plain(Box::new(ready))) }
+            let config = BalancerConfig::Plain(LoadBalancer {
+                service: "web".into(),
+                ..settings
+            });
+            let setup = Setup {
+                config,
+                place: Place::default(),
+                sockets: Vec::new(),
+            };
+            Next {
+                setup,
+                earlier: None,
+                ready: Some(Ready::Plain(Box::new(ready))),
+            }
         };
         let prepared = Prepared(vec![next("127.0.0.1:81"), next("127.0.0.1:82")]);
         let mut balancers = LoadBalancers::new(api, Observers::default());
         let error = balancers.replace(prepared).unwrap_err().to_string();
-        assert!(error.starts_with("the load balancer at 127.0.0.1:81: "), "{error}");
-        assert!(error.contains("; the load balancer at 127.0.0.1:82: "), "{error}");
+        assert!(
+            error.starts_with("the load balancer at 127.0.0.1:81: "),
+            "{error}"
+        );
+        assert!(
+            error.contains("; the load balancer at 127.0.0.1:82: "),
+            "{error}"
+        );
     }
 }

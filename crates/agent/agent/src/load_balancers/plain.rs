@@ -49,7 +49,11 @@ impl Ready {
         }
         let mut follower = JoinSet::new();
         follower.spawn(boxed(follow_all(settings.clone(), services, api)));
-        Ok(Ready { files, rules, follower })
+        Ok(Ready {
+            files,
+            rules,
+            follower,
+        })
     }
 }
 
@@ -59,9 +63,17 @@ impl Plain {
     /// # Errors
     /// If the system has no thread left.
     pub fn start(ready: Ready, listener: &TcpListener) -> Result<Plain, Failure> {
-        let Ready { files, rules, follower } = ready;
+        let Ready {
+            files,
+            rules,
+            follower,
+        } = ready;
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        Ok(Plain { files, proxy: Proxy::start(rules, listener, threads)?, follower })
+        Ok(Plain {
+            files,
+            proxy: Proxy::start(rules, listener, threads)?,
+            follower,
+        })
     }
 
     /// Changes the settings. All connections stay open.
@@ -85,12 +97,20 @@ impl Plain {
 
 /// The content of all files for TLS.
 fn read_files(settings: &LoadBalancer) -> Result<Vec<Vec<u8>>, Failure> {
-    let files = [&settings.cert_file, &settings.key_file, &settings.instance_ca_file];
+    let files = [
+        &settings.cert_file,
+        &settings.key_file,
+        &settings.instance_ca_file,
+    ];
     let read = |file: &String| {
         tribune_client::tls::read(file.as_ref())
             .map_err(|error| format!("load_balancer: {error}").into())
     };
-    files.into_iter().filter(|file| !file.is_empty()).map(read).collect()
+    files
+        .into_iter()
+        .filter(|file| !file.is_empty())
+        .map(read)
+        .collect()
 }
 
 pub(crate) fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure> {
@@ -105,7 +125,10 @@ pub(crate) fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure
         .then(|| tribune_certificates::https::server(&listener, "load_balancer", &Arc::default()))
         .transpose()?;
     let of_instances = settings.instance_tls.then(|| {
-        let files = TlsFiles { ca_file: path(&settings.instance_ca_file), ..TlsFiles::default() };
+        let files = TlsFiles {
+            ca_file: path(&settings.instance_ca_file),
+            ..TlsFiles::default()
+        };
         let verifies = !settings.instance_skip_verify;
         let (mut config, unread) = Credentials::load(&files)?.client_config(verifies);
         if verifies {
@@ -114,7 +137,10 @@ pub(crate) fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure
         }
         unread.map_or(Ok(Arc::new(config)), Err)
     });
-    Ok(TlsConfigs { of_clients, of_instances: of_instances.transpose()? })
+    Ok(TlsConfigs {
+        of_clients,
+        of_instances: of_instances.transpose()?,
+    })
 }
 
 /// Follows each service that a balancer needs.
@@ -126,7 +152,10 @@ async fn follow_all(
     let mut followers = JoinSet::new();
     while let Some(service) = services.recv().await {
         while followers.try_join_next().is_some() {}
-        let (source, api) = (Source::of_service(service.service(), &settings), api.clone());
+        let (source, api) = (
+            Source::of_service(service.service(), &settings),
+            api.clone(),
+        );
         followers.spawn(boxed(async move {
             tokio::select! {
                 () = service.unused() => {}

@@ -78,7 +78,11 @@ mod tests {
         let address = earlier.local_addr().unwrap();
         let ends = async {
             let never = std::future::pending::<()>();
-            assert!(tokio::time::timeout(ENDING_TIME_MAX / 2, never).await.is_err());
+            assert!(
+                tokio::time::timeout(ENDING_TIME_MAX / 2, never)
+                    .await
+                    .is_err()
+            );
             drop(earlier);
         };
         let (opened, ()) = tokio::join!(listen(&address, ENDING_TIME_MAX), ends);

@@ -39,7 +39,11 @@ pub async fn announce(api: Arc<Api>) {
         }
         let is_cut_off = reached_at.elapsed() >= wait(members.borrow().len(), turn_percent);
         is_tagged = is_cut_off && (is_tagged || !is_widespread(members.borrow().values()));
-        if pool.set_tags([(CUT_OFF, is_tagged.then_some("1"))]).await.is_err() {
+        if pool
+            .set_tags([(CUT_OFF, is_tagged.then_some("1"))])
+            .await
+            .is_err()
+        {
             return;
         }
     }
@@ -53,7 +57,10 @@ fn wait(members: usize, turn_percent: u32) -> Duration {
 
 fn is_widespread<'a>(members: impl Iterator<Item = &'a Member>) -> bool {
     let alive = members.filter(|member| member.status == MemberStatus::Alive);
-    alive.filter(|member| member.tags.get(CUT_OFF).is_some()).count() >= TAGGED_MEMBERS_MAX
+    alive
+        .filter(|member| member.tags.get(CUT_OFF).is_some())
+        .count()
+        >= TAGGED_MEMBERS_MAX
 }
 
 #[cfg(test)]

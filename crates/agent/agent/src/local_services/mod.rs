@@ -45,7 +45,15 @@ pub fn start(
     };
     warn_of_names(config);
     let data_dir = config.role.data_dir.as_deref().filter(|_| !config.dev);
-    Local::start(settings, data_dir, cluster, access, prober, shutdown.clone(), tasks)
+    Local::start(
+        settings,
+        data_dir,
+        cluster,
+        access,
+        prober,
+        shutdown.clone(),
+        tasks,
+    )
 }
 
 /// Runs the probes of the agent's checks. A reload replaces it for later probes. The default trusts
@@ -73,7 +81,11 @@ impl ReloadableProber {
     /// # Errors
     /// If one cannot be read; checks keep the old ones.
     pub fn prepare(config: &RuntimeConfig) -> Result<Option<SocketProber>, TlsError> {
-        let prober = config.check_tls.as_ref().map(SocketProber::with_files).transpose()?;
+        let prober = config
+            .check_tls
+            .as_ref()
+            .map(SocketProber::with_files)
+            .transpose()?;
         Ok(match config.security.is_hardened {
             true => Some(prober.unwrap_or_default().hardened()),
             false => prober,
@@ -99,16 +111,25 @@ impl Prober for ReloadableProber {
 /// # Errors
 /// If a declaration is refused: then nothing has changed.
 pub async fn reload(config: &RuntimeConfig, local: &Local) -> Result<(), RequestError> {
-    local.request(Request::Declare(config.declared.expose().clone())).await?;
+    local
+        .request(Request::Declare(config.declared.expose().clone()))
+        .await?;
     warn_of_names(config);
     let node_meta = Some(self_registration::node_meta(config).into());
     let discard_check_output = config.checks.discard_output;
-    let reloaded = ReloadedSettings { node_meta, discard_check_output };
+    let reloaded = ReloadedSettings {
+        node_meta,
+        discard_check_output,
+    };
     local.request(Request::Reload(reloaded)).await
 }
 
 fn warn_of_names(config: &RuntimeConfig) {
-    for DeclaredService { definition: service, .. } in &config.declared.expose().services {
+    for DeclaredService {
+        definition: service,
+        ..
+    } in &config.declared.expose().services
+    {
         names::warn_of_service(&service.name, service.tags.as_deref().unwrap_or_default());
     }
 }
@@ -120,7 +141,11 @@ mod tests {
     use super::*;
 
     fn config(hcl: &str) -> RuntimeConfig {
-        let args = AgentArgs { dev: true, hcl: vec![hcl.to_owned()], ..AgentArgs::default() };
+        let args = AgentArgs {
+            dev: true,
+            hcl: vec![hcl.to_owned()],
+            ..AgentArgs::default()
+        };
         load(&args, &Machine).unwrap().config
     }
 
@@ -130,17 +155,26 @@ mod tests {
         let first = prober.0.load_full();
         let plain = ReloadableProber::prepare(&config("tls { defaults { ca_file = \"no.pem\" } }"));
         prober.replace(plain.unwrap());
-        assert!(Arc::ptr_eq(&first, &prober.0.load_full()), "checks use no files");
+        assert!(
+            Arc::ptr_eq(&first, &prober.0.load_full()),
+            "checks use no files"
+        );
 
         let missing =
             "enable_agent_tls_for_checks = true tls { defaults { ca_file = \"no.pem\" } }";
-        let error = ReloadableProber::prepare(&config(missing)).err().unwrap().to_string();
+        let error = ReloadableProber::prepare(&config(missing))
+            .err()
+            .unwrap()
+            .to_string();
         assert!(error.contains("no.pem"), "{error}");
         assert!(ReloadableProber::new(&config(missing)).is_err());
 
         let shown =
             ReloadableProber::prepare(&config("enable_agent_tls_for_checks = true")).unwrap();
         prober.replace(shown);
-        assert!(!Arc::ptr_eq(&first, &prober.0.load_full()), "it was replaced");
+        assert!(
+            !Arc::ptr_eq(&first, &prober.0.load_full()),
+            "it was replaced"
+        );
     }
 }

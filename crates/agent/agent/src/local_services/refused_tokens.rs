@@ -22,7 +22,10 @@ pub async fn announce(api: Arc<Api>, local: Local) {
         }
         let tag = [(REFUSED_TOKEN, is_denied.then_some("1"))];
         if api.membership.lan.set_tags(tag).await.is_err()
-            || denials.wait_for(|is_denied_now| *is_denied_now != is_denied).await.is_err()
+            || denials
+                .wait_for(|is_denied_now| *is_denied_now != is_denied)
+                .await
+                .is_err()
         {
             return;
         }

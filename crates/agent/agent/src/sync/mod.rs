@@ -36,7 +36,11 @@ impl Syncs {
                 value,
             }));
         });
-        Syncs { handle, running: Vec::new(), ending }
+        Syncs {
+            handle,
+            running: Vec::new(),
+            ending,
+        }
     }
 
     /// Runs these blocks from now on. Each starts again, and so reads its template again.
@@ -61,29 +65,45 @@ impl Syncs {
             let mut block = Block::new(settings.clone(), Arc::new(fetch));
             // A template without keys has nothing to prove.
             let reports = settings.prefix.as_ref().map(|_| reports.clone());
-            reports.iter().for_each(|reports| reports.add_block(block.status()));
+            reports
+                .iter()
+                .for_each(|reports| reports.add_block(block.status()));
             let run = self.ending.clone().run_until_cancelled_owned(async move {
                 loop {
                     if block.update().await {
                         log(&block);
                     }
-                    reports.iter().for_each(|reports| reports.set_block(block.status()));
+                    reports
+                        .iter()
+                        .for_each(|reports| reports.set_block(block.status()));
                 }
             });
             let task = tokio::spawn(boxed(run.map(drop::<Option<()>>)));
-            self.running.push((settings.clone(), AbortOnDropHandle::new(task)));
+            self.running
+                .push((settings.clone(), AbortOnDropHandle::new(task)));
         }
     }
 }
 
 /// The full error may contain values, and more tokens may read the log than the keys.
 fn log(block: &Block) {
-    let SyncStatus { name: path, prefix, applied, error, .. } = block.status();
+    let SyncStatus {
+        name: path,
+        prefix,
+        applied,
+        error,
+        ..
+    } = block.status();
     if error.is_empty() {
         let index = applied.as_ref().map(|version| version.index);
         tracing::info!(path, index, "files are up to date");
     } else {
         let error = block.error_without_values();
-        tracing::warn!(path, prefix, error, "cannot update files from keys: the agent will retry");
+        tracing::warn!(
+            path,
+            prefix,
+            error,
+            "cannot update files from keys: the agent will retry"
+        );
     }
 }

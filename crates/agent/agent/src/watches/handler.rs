@@ -46,7 +46,11 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
     };
     put("Content-Type", "application/json");
     put("X-Consul-Index", &change.index);
-    if !http.headers.keys().any(|name| name.eq_ignore_ascii_case("user-agent")) {
+    if !http
+        .headers
+        .keys()
+        .any(|name| name.eq_ignore_ascii_case("user-agent"))
+    {
         put("User-Agent", &OWN_USER_AGENT);
     }
 
@@ -56,7 +60,10 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
         headers,
         body: String::from_utf8_lossy(&change.json()).into_owned(),
         follow_redirects: true,
-        tls: TlsProbe { server_name: String::new(), skip_verify: http.tls_skip_verify },
+        tls: TlsProbe {
+            server_name: String::new(),
+            skip_verify: http.tls_skip_verify,
+        },
     };
     ProbeRequest {
         check: "watch".to_owned().into(),

@@ -32,7 +32,11 @@ impl Watches {
     /// No watches yet. They will query the API of `handle`, and send the requests of handlers by
     /// `prober`.
     pub fn new(handle: Arc<ApiHandle>, prober: Arc<dyn Prober>) -> Watches {
-        Watches { handle, prober, running: JoinSet::new() }
+        Watches {
+            handle,
+            prober,
+            running: JoinSet::new(),
+        }
     }
 
     /// Replaces the running watches. Each new one begins with the present value.
@@ -49,14 +53,26 @@ impl Watches {
 ///
 /// # Errors If a watch is invalid, which the rules of the configuration report earlier.
 pub fn of(config: &RuntimeConfig) -> Result<Vec<Watching>, PlanError> {
-    config.watches.expose().iter().map(Watching::parse).collect()
+    config
+        .watches
+        .expose()
+        .iter()
+        .map(Watching::parse)
+        .collect()
 }
 
 async fn run(watching: Watching, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>) {
-    let Watching { plan, handler, token } = watching;
+    let Watching {
+        plan,
+        handler,
+        token,
+    } = watching;
     let mut runner = Runner::new(plan);
     loop {
-        match runner.next(|target| fetch(&handle, token.secret().into(), target)).await {
+        match runner
+            .next(|target| fetch(&handle, token.secret().into(), target))
+            .await
+        {
             Ok(change) => handler::call(&handler, &change, prober.as_ref()).await,
             // The next query waits for its time.
             Err(error) => tracing::warn!(
@@ -74,7 +90,10 @@ pub async fn fetch(
     target: String,
 ) -> Result<Fetched, Error> {
     let (path, query) = target.split_once('?').unwrap_or((&target, ""));
-    let mut call = Call { caller, ..Call::in_process(Method::GET, query, Bytes::new()) };
+    let mut call = Call {
+        caller,
+        ..Call::in_process(Method::GET, query, Bytes::new())
+    };
     // A client agent answers from its views, also without a server.
     if !handle.api().config.role.server && !call.params.has("consistent") {
         call.params.push("cached", String::new());
@@ -83,8 +102,16 @@ pub async fn fetch(
 }
 
 pub fn fetched(reply: tribune_http_server::Reply) -> Fetched {
-    let index = reply.headers.get(INDEX).and_then(|value| value.to_str().ok());
+    let index = reply
+        .headers
+        .get(INDEX)
+        .and_then(|value| value.to_str().ok());
     let index = index.and_then(|index| index.parse().ok()).unwrap_or(0);
     let is_filtered = reply.headers.contains_key(FILTERED);
-    Fetched { status: reply.status.as_u16(), index, is_filtered, body: reply.body }
+    Fetched {
+        status: reply.status.as_u16(),
+        index,
+        is_filtered,
+        body: reply.body,
+    }
 }

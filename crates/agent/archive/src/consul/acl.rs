@@ -54,7 +54,8 @@ pub(super) fn read(kind: AclKind, decoder: &mut Decoder<'_>) -> io::Result<Optio
         AclKind::Method => decode::<wire::AuthMethod>(fields.into())?.into(),
     };
     require(&row.id, "the id")?;
-    row.token().map_or(Ok(()), |token| require(token.secret.expose(), "the secret"))?;
+    row.token()
+        .map_or(Ok(()), |token| require(token.secret.expose(), "the secret"))?;
     Ok(Some(Row::Acl(Arc::new(row))))
 }
 
@@ -74,7 +75,10 @@ pub(super) fn write(out: &mut Vec<u8>, row: &AclRow) -> io::Result<()> {
             "Hash" => put_bytes(out, &decode_base64(text).map_err(invalid)?)?,
             "MaxTokenTTL" => put(
                 out,
-                &from_value::<GoDuration>(value, Unknown::Ignore).map_err(invalid)?.0.into(),
+                &from_value::<GoDuration>(value, Unknown::Ignore)
+                    .map_err(invalid)?
+                    .0
+                    .into(),
             )?,
             name if TIMES.contains(&name) => put_time(out, text)?,
             _ => put(out, &value)?,

@@ -62,7 +62,12 @@ impl EntryRequest {
         let index = |name| fields.get(name).and_then(Value::as_u64).unwrap_or_default();
         let (create_index, modify_index) = (index("CreateIndex"), index("ModifyIndex"));
         let condition = is_conditional.then_some(modify_index);
-        Ok(EntryRequest { entry, condition, create_index, modify_index })
+        Ok(EntryRequest {
+            entry,
+            condition,
+            create_index,
+            modify_index,
+        })
     }
 }
 
@@ -70,7 +75,9 @@ impl EntryRequest {
 pub(super) fn read_kind(bytes: &mut &[u8]) -> io::Result<String> {
     let kind = String::from_utf8_lossy(&Decoder::new(bytes).bytes()?).into_owned();
     if !tribune_api::connect::ENTRY_KINDS.contains(&kind.as_str()) {
-        return Err(invalid(format!("unknown kind of configuration entry \"{kind:.64}\"")));
+        return Err(invalid(format!(
+            "unknown kind of configuration entry \"{kind:.64}\""
+        )));
     }
     Ok(kind)
 }
@@ -105,7 +112,9 @@ pub(super) fn put_record(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
 }
 
 pub(super) fn put_with_times(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
-    let Value::Object(fields) = value else { return put(out, value) };
+    let Value::Object(fields) = value else {
+        return put(out, value);
+    };
     rmp::encode::write_map_len(out, fields.len().try_into().map_err(invalid)?)?;
     for (name, value) in fields {
         put_bytes(out, name.as_bytes())?;
@@ -113,7 +122,9 @@ pub(super) fn put_with_times(out: &mut Vec<u8>, value: &Value) -> io::Result<()>
             Value::String(text) if TIMES.contains(&name.as_str()) => put_time(out, text)?,
             Value::Array(sources) if name == "Sources" => {
                 rmp::encode::write_array_len(out, sources.len().try_into().map_err(invalid)?)?;
-                sources.iter().try_for_each(|source| put_with_times(out, source))?;
+                sources
+                    .iter()
+                    .try_for_each(|source| put_with_times(out, source))?;
             }
             value => put(out, value)?,
         }

@@ -81,7 +81,9 @@ impl Head {
 }
 
 fn length<const N: usize>(bytes: [u8; N]) -> usize {
-    bytes.into_iter().fold(0, |sum, byte| sum << 8 | usize::from(byte))
+    bytes
+        .into_iter()
+        .fold(0, |sum, byte| sum << 8 | usize::from(byte))
 }
 
 /// Keeps the digits: a weight of 33.33 does not become 33.33000183105469.

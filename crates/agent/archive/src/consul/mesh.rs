@@ -94,7 +94,10 @@ struct ConfigRecord {
 
 impl ConfigRecord {
     fn leaf_ttl_s(&self) -> i64 {
-        let given = self.config.get("LeafCertTTL").and_then(|text| text.as_str()?.parse().ok());
+        let given = self
+            .config
+            .get("LeafCertTTL")
+            .and_then(|text| text.as_str()?.parse().ok());
         given.unwrap_or(LEAF_TTL).to_std().as_secs().cast_signed()
     }
 }
@@ -124,7 +127,10 @@ impl MeshRecords {
             INTENTION => {
                 let intention = ApiIntention::decode(&record).map_err(invalid)?;
                 let destination = intention.destination_name.to_lowercase();
-                self.intentions.entry(destination).or_default().push(intention);
+                self.intentions
+                    .entry(destination)
+                    .or_default()
+                    .push(intention);
             }
             CA_ROOT => self.roots.push(typed(record)?),
             CA_KEY => self.keys.push(typed(record)?),
@@ -136,15 +142,27 @@ impl MeshRecords {
     pub fn finish(self, contents: &mut Contents) -> Vec<Row> {
         let mut rows = self.authority().unwrap_or_default();
         if rows.is_empty() {
-            self.roots.iter().for_each(|_| contents.count_left_out(crate::CA_ROOTS, OTHER_CA));
+            self.roots
+                .iter()
+                .for_each(|_| contents.count_left_out(crate::CA_ROOTS, OTHER_CA));
         }
         for all in self.intentions.into_values() {
-            let ApiIntention { destination_name, create_index, modify_index, .. } =
-                all.first().cloned().unwrap_or_default();
+            let ApiIntention {
+                destination_name,
+                create_index,
+                modify_index,
+                ..
+            } = all.first().cloned().unwrap_or_default();
             let sources = all.into_iter().map(ApiIntention::into_source).collect();
             let entry =
                 Entry::from(ServiceIntentions::new(&destination_name, sources)).with_defaults();
-            rows.push(entry_row(&entry, Indexes { create_index, modify_index }));
+            rows.push(entry_row(
+                &entry,
+                Indexes {
+                    create_index,
+                    modify_index,
+                },
+            ));
         }
         rows
     }
@@ -155,19 +173,30 @@ impl MeshRecords {
         let is_of_root = |key: &&KeyRecord| {
             key.root_cert.trim() == active.root_cert.trim() && key.intermediate_cert.is_empty()
         };
-        let key = &self.keys.iter().chain(&of_settings).find(is_of_root)?.private_key;
+        let key = &self
+            .keys
+            .iter()
+            .chain(&of_settings)
+            .find(is_of_root)?
+            .private_key;
         let is_p256 = active.private_key_type == "ec" && active.private_key_bits == 256;
         if self.config.provider != "consul" || !is_p256 || cluster_id(&active.root_cert).is_none() {
             return None;
         }
         let mut earlier = Vec::from_iter(self.roots.iter().filter(|root| !root.active));
         earlier.order_by_key(|root| root.create_index);
-        let rotated_s = earlier.iter().map(|root| seconds(root.rotated_out_at)).max();
+        let rotated_s = earlier
+            .iter()
+            .map(|root| seconds(root.rotated_out_at))
+            .max();
         let earlier = earlier.into_iter().map(|root| root_row(root, ""));
         let mut rows = Vec::from_iter(earlier.chain([root_row(active, key)]));
         let mut config = self.config.config.clone();
         config.retain(|name, _| !self.config.added_by_tribune.contains(name));
-        if config.shift_remove(EXPORTED_ROOT).is_some_and(|id| id == active.id) {
+        if config
+            .shift_remove(EXPORTED_ROOT)
+            .is_some_and(|id| id == active.id)
+        {
             config.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
         }
         let ca = MeshCa {
@@ -208,11 +237,25 @@ fn read_entry(bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>> {
     if !Entry::KINDS.contains(&kind)
         || ["bound-api-gateway", "sameness-group", "rate-limit"].contains(&kind)
     {
-        contents.count_left_out(&format!("{kind} entries"), "Tribune does not have this kind");
+        contents.count_left_out(
+            &format!("{kind} entries"),
+            "Tribune does not have this kind",
+        );
         return Ok(Vec::new());
     }
-    let EntryRequest { entry, create_index, modify_index, .. } = EntryRequest::decode(bytes)?;
-    Ok(vec![entry_row(&entry, Indexes { create_index, modify_index })])
+    let EntryRequest {
+        entry,
+        create_index,
+        modify_index,
+        ..
+    } = EntryRequest::decode(bytes)?;
+    Ok(vec![entry_row(
+        &entry,
+        Indexes {
+            create_index,
+            modify_index,
+        },
+    )])
 }
 
 fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
@@ -226,11 +269,20 @@ fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
 /// The roots and the settings. Consul makes its own record of the key from the settings.
 pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
     // An earlier root may have signed until a moment ago.
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now_s = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs();
     let now = GoTime::from_unix_secs(now_s.cast_signed());
     let ca = rows
         .iter()
-        .find_map(|row| if let Row::MeshCa(ca) = row { Some(*ca.clone()) } else { None })
+        .find_map(|row| {
+            if let Row::MeshCa(ca) = row {
+                Some(*ca.clone())
+            } else {
+                None
+            }
+        })
         .unwrap_or_default();
     for row in rows.iter().filter(|_| ca.primary.is_none()) {
         let Row::CaRoot(root) = row else { continue };
@@ -264,24 +316,49 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
 }
 
 fn config_record(ca: &MeshCa, root: &CaRoot, cluster_id: String) -> ConfigRecord {
-    let stored = ca.config.as_ref().and_then(|json| serde_json::from_str(json.expose()).ok());
+    let stored = ca
+        .config
+        .as_ref()
+        .and_then(|json| serde_json::from_str(json.expose()).ok());
     let own: RawConfig = stored.unwrap_or_default();
-    let has = |name: &str| own.get(name).is_some_and(|value| !value.is_null() && value != "");
-    let added = ROOT_SETTINGS.into_iter().filter(|name| !has(name) || !has("RootCert"));
+    let has = |name: &str| {
+        own.get(name)
+            .is_some_and(|value| !value.is_null() && value != "")
+    };
+    let added = ROOT_SETTINGS
+        .into_iter()
+        .filter(|name| !has(name) || !has("RootCert"));
     let added_by_tribune = added.map(str::to_owned).collect();
     let setting = |(name, text): (&str, &str)| (name.to_owned(), Value::from(text));
     let defaults = [("LeafCertTTL", "72h"), ("IntermediateCertTTL", "8760h")].map(setting);
-    let pair = [("PrivateKey", root.signing_key.expose().as_str()), ("RootCert", &root.root_cert)]
-        .map(setting);
+    let pair = [
+        ("PrivateKey", root.signing_key.expose().as_str()),
+        ("RootCert", &root.root_cert),
+    ]
+    .map(setting);
     let mark = (!has("RootCert")).then(|| setting((EXPORTED_ROOT, &root.id)));
-    let config = defaults.into_iter().chain(own).chain(pair).chain(mark).collect();
-    ConfigRecord { cluster_id, provider: "consul".to_owned(), added_by_tribune, config }
+    let config = defaults
+        .into_iter()
+        .chain(own)
+        .chain(pair)
+        .chain(mark)
+        .collect();
+    ConfigRecord {
+        cluster_id,
+        provider: "consul".to_owned(),
+        added_by_tribune,
+        config,
+    }
 }
 
 /// The id in the URI of a root.
 fn cluster_id(pem: &str) -> Option<String> {
-    let der = decode_base64(&pem.lines().filter(|line| !line.starts_with('-')).collect::<String>())
-        .ok()?;
+    let der = decode_base64(
+        &pem.lines()
+            .filter(|line| !line.starts_with('-'))
+            .collect::<String>(),
+    )
+    .ok()?;
     Some(
         String::from_utf8_lossy(&der)
             .split_once("spiffe://")?

@@ -37,7 +37,9 @@ pub(super) fn write(
                 format!("{kind} {name:?} loses {field}: Consul {version} has no such field")
             }));
         } else {
-            losses.push(format!("{kind} {name:?} is left out: Consul {version} has no such kind"));
+            losses.push(format!(
+                "{kind} {name:?} is left out: Consul {version} has no such kind"
+            ));
         }
     }
     write_intentions(out, &intentions, version)?;
@@ -68,11 +70,19 @@ fn restricted(
     for source in entry.sources.iter() {
         let label = format!("the intention {} => {}", source.name, entry.name);
         if !source.peer.is_empty() && version < ConsulVersion::PEERS {
-            losses.push(format!("{label} is left out: Consul {version} has no peers"));
+            losses.push(format!(
+                "{label} is left out: Consul {version} has no peers"
+            ));
         } else if let Some(feature) = missing_feature(&entry, source, version) {
-            losses.push(format!("{label} denies all calls: Consul {version} has no {feature}"));
+            losses.push(format!(
+                "{label} denies all calls: Consul {version} has no {feature}"
+            ));
             let (action, permissions) = (Action::Deny.into(), Vec::new());
-            sources.push(IntentionSource { action, permissions, ..source.clone() });
+            sources.push(IntentionSource {
+                action,
+                permissions,
+                ..source.clone()
+            });
         } else {
             sources.push(source.clone());
         }
@@ -80,9 +90,16 @@ fn restricted(
     if sources.is_empty() {
         return None;
     }
-    let entry = Entry::from(ServiceIntentions { sources: sources.into(), ..entry });
+    let entry = Entry::from(ServiceIntentions {
+        sources: sources.into(),
+        ..entry
+    });
     let (create_index, modify_index) = (row.create_index, row.modify_index);
-    Some(Arc::new(EntryRow { create_index, modify_index, ..entry.to_row() }))
+    Some(Arc::new(EntryRow {
+        create_index,
+        modify_index,
+        ..entry.to_row()
+    }))
 }
 
 fn missing_feature(
@@ -90,7 +107,10 @@ fn missing_feature(
     source: &IntentionSource,
     version: ConsulVersion,
 ) -> Option<&'static str> {
-    let conditions = source.permissions.iter().filter_map(|permission| permission.http.as_ref());
+    let conditions = source
+        .permissions
+        .iter()
+        .filter_map(|permission| permission.http.as_ref());
     let is_loose = |header: &HeaderPermission| header.ignore_case || header.contains.is_set();
     if version < ConsulVersion::JWT && entry.needs_jwt(source) {
         Some("JWT requirements")
@@ -112,17 +132,25 @@ fn write_intentions(
     version: ConsulVersion,
 ) -> io::Result<()> {
     let all = Intention::all(rows);
-    let fits_older_form = |Intention { source, needs_jwt, .. }: &Intention| {
+    let fits_older_form = |Intention {
+                               source, needs_jwt, ..
+                           }: &Intention| {
         let is_plain = source.permissions.is_empty() && source.peer.is_empty() && !needs_jwt;
         is_plain && !source.legacy_id.is_empty()
     };
     if version >= ConsulVersion::INTENTION_ENTRIES && !all.iter().all(fits_older_form) {
         rows.iter().try_for_each(|row| put_record(out, row))?;
         out.push(SYSTEM_METADATA);
-        return put(out, &json!({ "Key": "intention-format", "Value": "config-entry" }));
+        return put(
+            out,
+            &json!({ "Key": "intention-format", "Value": "config-entry" }),
+        );
     }
     for intention in all {
-        let mut record = ApiIntention { hash: Default::default(), ..intention.shown() };
+        let mut record = ApiIntention {
+            hash: Default::default(),
+            ..intention.shown()
+        };
         if record.id.is_empty() {
             record.id = id_of(&record);
         }
@@ -161,7 +189,10 @@ mod tests {
             json!({ "Kind": "service-resolver", "Name": "b", "LoadBalancer": { "Policy": "random" },
                     "Subsets": { "v1": { "OnlyPassing": true } } }),
         ];
-        entries.iter().map(|sent| Arc::new(Entry::decode(sent).unwrap().to_row())).collect()
+        entries
+            .iter()
+            .map(|sent| Arc::new(Entry::decode(sent).unwrap().to_row()))
+            .collect()
     }
 
     /// The entries that an import of the export has, and the losses.
@@ -169,7 +200,11 @@ mod tests {
         let (mut state, mut rows) = (vec![0x80], Vec::new());
         let losses = write(&mut state, &entries(), version.parse().unwrap()).unwrap();
         crate::consul::read::read(&mut &*state, &mut Contents::default(), &mut |row| {
-            rows.extend(if let Row::Entry(row) = row { Some(row) } else { None });
+            rows.extend(if let Row::Entry(row) = row {
+                Some(row)
+            } else {
+                None
+            });
             Ok(())
         })
         .unwrap();
@@ -189,7 +224,11 @@ mod tests {
         let intentions = Vec::from_iter(Intention::all(&rows).iter().map(Intention::shown));
         let labels = Vec::from_iter(intentions.iter().map(ApiIntention::label));
         assert_eq!(labels, ["api => db (deny)", "web => db (allow)"]);
-        assert!(intentions.iter().all(|intention| intention.id.parse::<uuid::Uuid>().is_ok()));
+        assert!(
+            intentions
+                .iter()
+                .all(|intention| intention.id.parse::<uuid::Uuid>().is_ok())
+        );
         assert_ne!(intentions[0].id, intentions[1].id);
         assert!(rows.iter().all(|row| row.kind != kind::MESH));
         assert_eq!(
@@ -209,9 +248,15 @@ mod tests {
     fn a_version_needs_two_numbers_and_cannot_be_too_old() {
         use crate::VersionError::{Malformed, TooOld};
         for text in ["", "1", "latest", "1.x"] {
-            assert_eq!(text.parse::<ConsulVersion>(), Err(Malformed(text.to_owned())));
+            assert_eq!(
+                text.parse::<ConsulVersion>(),
+                Err(Malformed(text.to_owned()))
+            );
         }
-        assert_eq!("1.7.14".parse::<ConsulVersion>(), Err(TooOld(ConsulVersion::new(1, 7))));
+        assert_eq!(
+            "1.7.14".parse::<ConsulVersion>(),
+            Err(TooOld(ConsulVersion::new(1, 7)))
+        );
     }
 
     #[test]

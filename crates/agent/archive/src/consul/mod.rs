@@ -68,11 +68,25 @@ const RECORD_TYPES: &[RecordType] = &[
     (32, "ServiceVirtualIP", INTERNAL),
     (33, "FreeVirtualIP", INTERNAL),
     (35, "Peering", Some(("peering records", NO_PEERING))),
-    (38, "PeeringTrustBundle", Some(("peering records", NO_PEERING))),
+    (
+        38,
+        "PeeringTrustBundle",
+        Some(("peering records", NO_PEERING)),
+    ),
     (40, "PeeringSecrets", Some(("peering records", NO_PEERING))),
-    (42, "Resource", Some(("resources", "Tribune does not have Consul's experimental API"))),
+    (
+        42,
+        "Resource",
+        Some((
+            "resources",
+            "Tribune does not have Consul's experimental API",
+        )),
+    ),
 ];
 
 pub(crate) fn record_name(kind: tribune_state::acl::AclKind) -> &'static str {
-    RECORD_TYPES.iter().find(|known| known.0 == acl::code(kind)).map_or("", |known| known.1)
+    RECORD_TYPES
+        .iter()
+        .find(|known| known.0 == acl::code(kind))
+        .map_or("", |known| known.1)
 }

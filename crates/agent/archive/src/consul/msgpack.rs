@@ -36,7 +36,12 @@ enum Start {
 
 impl<'a> Decoder<'a> {
     pub fn new(input: &'a mut dyn Read) -> Self {
-        Decoder { input, bytes: 0, values: 0, times: &[] }
+        Decoder {
+            input,
+            bytes: 0,
+            values: 0,
+            times: &[],
+        }
     }
 
     pub fn value(&mut self) -> io::Result<Value> {
@@ -62,7 +67,9 @@ impl<'a> Decoder<'a> {
 
     fn nested(&mut self, depth: usize) -> io::Result<Value> {
         if depth > DEPTH_MAX {
-            return Err(invalid(format!("values are nested deeper than {DEPTH_MAX} levels")));
+            return Err(invalid(format!(
+                "values are nested deeper than {DEPTH_MAX} levels"
+            )));
         }
         let head = self.head()?;
         self.rest(head, depth)
@@ -71,9 +78,11 @@ impl<'a> Decoder<'a> {
     /// A value that may be wrapped in a string.
     pub fn embedded(&mut self) -> io::Result<Value> {
         match self.head()? {
-            Start::Bytes(bytes) => {
-                Decoder { times: self.times, ..Decoder::new(&mut &*bytes) }.value()
+            Start::Bytes(bytes) => Decoder {
+                times: self.times,
+                ..Decoder::new(&mut &*bytes)
             }
+            .value(),
             head => self.rest(head, 0),
         }
     }
@@ -119,22 +128,26 @@ impl<'a> Decoder<'a> {
         if self.values > VALUES_MAX {
             return Err(invalid(format!("it has more than {VALUES_MAX} values")));
         }
-        Ok(Start::Plain(match Head::read(self)?.with_whole_float_as_integer() {
-            Head::Nil => Value::Null,
-            Head::Bool(flag) => flag.into(),
-            Head::Unsigned(number) => number.into(),
-            Head::Signed(number) => number.into(),
-            Head::Float(number) => number.into(),
-            Head::Bytes(length) => return self.text(length),
-            Head::Array(items) => return Ok(Start::Array(items)),
-            Head::Map(pairs) => return Ok(Start::Map(pairs)),
-        }))
+        Ok(Start::Plain(
+            match Head::read(self)?.with_whole_float_as_integer() {
+                Head::Nil => Value::Null,
+                Head::Bool(flag) => flag.into(),
+                Head::Unsigned(number) => number.into(),
+                Head::Signed(number) => number.into(),
+                Head::Float(number) => number.into(),
+                Head::Bytes(length) => return self.text(length),
+                Head::Array(items) => return Ok(Start::Array(items)),
+                Head::Map(pairs) => return Ok(Start::Map(pairs)),
+            },
+        ))
     }
 
     fn text(&mut self, length: usize) -> io::Result<Start> {
         if self.bytes.saturating_add(length) > ROW_BYTES_MAX {
             let limit = format!("the record size limit is {ROW_BYTES_MAX}");
-            return Err(invalid(format!("a value of {length} bytes is too large: {limit}")));
+            return Err(invalid(format!(
+                "a value of {length} bytes is too large: {limit}"
+            )));
         }
         let mut bytes = vec![0; length];
         self.fill(&mut bytes).map(|()| Start::Bytes(bytes))
@@ -142,10 +155,14 @@ impl<'a> Decoder<'a> {
 
     fn fill(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         self.bytes += buffer.len();
-        self.input.read_exact(buffer).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => invalid("the data ends before the value is complete"),
-            _ => error,
-        })
+        self.input
+            .read_exact(buffer)
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::UnexpectedEof => {
+                    invalid("the data ends before the value is complete")
+                }
+                _ => error,
+            })
     }
 }
 
@@ -204,5 +221,11 @@ pub(super) fn time(bytes: &[u8]) -> io::Result<GoTime> {
 
 pub(super) fn put_time(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
     let unix_ms = text.parse::<GoTime>().map_err(invalid)?.unix_ms();
-    put_bytes(out, &unix_ms.map(GoTime::from_unix_ms).unwrap_or_default().to_binary())
+    put_bytes(
+        out,
+        &unix_ms
+            .map(GoTime::from_unix_ms)
+            .unwrap_or_default()
+            .to_binary(),
+    )
 }

@@ -33,7 +33,11 @@ pub(crate) fn read(
         state.consume(1);
         number += 1;
         let Some((_, name, left_out)) = RECORD_TYPES.iter().find(|known| known.0 == code) else {
-            let source = if code < ENTERPRISE { "a later Consul" } else { "Consul Enterprise" };
+            let source = if code < ENTERPRISE {
+                "a later Consul"
+            } else {
+                "Consul Enterprise"
+            };
             return Err(invalid(format!(
                 "record {number} of state.bin has the unknown type {code}: the snapshot is \
                  damaged, or from {source}"
@@ -67,7 +71,10 @@ pub(crate) fn read(
 }
 
 fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::Result<Vec<Row>> {
-    if let Some(kind) = AclKind::ALL.into_iter().find(|kind| acl::code(*kind) == code) {
+    if let Some(kind) = AclKind::ALL
+        .into_iter()
+        .find(|kind| acl::code(*kind) == code)
+    {
         let row = acl::read(kind, decoder)?;
         if row.is_none() {
             contents.count_left_out("legacy ACL tokens", NO_LEGACY);
@@ -77,15 +84,23 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
     Ok(match code {
         INDEX => {
             let record = decoder.value()?;
-            let index =
-                record.get("Key").filter(|key| *key == acl::BOOTSTRAP).and(record.get("Value"));
+            let index = record
+                .get("Key")
+                .filter(|key| *key == acl::BOOTSTRAP)
+                .and(record.get("Value"));
             Vec::from_iter(
-                index.and_then(Value::as_u64).map(|index| Row::AclBootstrap(Index(index))),
+                index
+                    .and_then(Value::as_u64)
+                    .map(|index| Row::AclBootstrap(Index(index))),
             )
         }
         REGISTER => {
             let record = expect_map(decoder.value()?)?;
-            if record.get("PeerName").and_then(Value::as_str).is_none_or(str::is_empty) {
+            if record
+                .get("PeerName")
+                .and_then(Value::as_str)
+                .is_none_or(str::is_empty)
+            {
                 return rows::register(record);
             }
             contents.count_left_out("nodes, services and checks of peers", NO_PEERING);
@@ -102,5 +117,9 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
 }
 
 fn expect_map(value: Value) -> io::Result<Value> {
-    if value.is_object() { Ok(value) } else { Err(invalid("it is not a map")) }
+    if value.is_object() {
+        Ok(value)
+    } else {
+        Err(invalid("it is not a map"))
+    }
 }

@@ -72,18 +72,30 @@ pub(super) fn decode_with<T>(
 }
 
 fn refuse_enterprise(record: &Value) -> io::Result<()> {
-    for part in [Some(record), record.get("Service"), record.get("Check")].into_iter().flatten() {
+    for part in [Some(record), record.get("Service"), record.get("Check")]
+        .into_iter()
+        .flatten()
+    {
         let named = |field| part.get(field).and_then(Value::as_str).unwrap_or_default();
-        if ["Namespace", "Partition"].map(named).iter().any(|name| !["", "default"].contains(name))
+        if ["Namespace", "Partition"]
+            .map(named)
+            .iter()
+            .any(|name| !["", "default"].contains(name))
         {
-            return Err(invalid("it has a namespace or partition of Consul Enterprise"));
+            return Err(invalid(
+                "it has a namespace or partition of Consul Enterprise",
+            ));
         }
     }
     Ok(())
 }
 
 pub(super) fn require(text: &str, what: &str) -> io::Result<()> {
-    if text.is_empty() { Err(invalid(format!("{what} is missing"))) } else { Ok(()) }
+    if text.is_empty() {
+        Err(invalid(format!("{what} is missing")))
+    } else {
+        Ok(())
+    }
 }
 
 /// A node has a record of its own. Its service and check records repeat its fields.
@@ -94,11 +106,27 @@ pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
     if let Some(service) = record.service {
         rows.push(instance(&record.node, service)?);
     }
-    for mut check in record.check.into_iter().chain(record.checks.unwrap_or_default()) {
+    for mut check in record
+        .check
+        .into_iter()
+        .chain(record.checks.unwrap_or_default())
+    {
         require(&check.check_id, "the id of the check")?;
-        check.definition.header.take_if(|headers| headers.is_empty());
-        check.definition.script_args.take_if(|words| words.is_empty());
-        rows.push(Row::Check(Arc::new(HealthCheck { node: record.node.clone(), ..check }.into())));
+        check
+            .definition
+            .header
+            .take_if(|headers| headers.is_empty());
+        check
+            .definition
+            .script_args
+            .take_if(|words| words.is_empty());
+        rows.push(Row::Check(Arc::new(
+            HealthCheck {
+                node: record.node.clone(),
+                ..check
+            }
+            .into(),
+        )));
     }
     if rows.is_empty() {
         let node = Node {
@@ -127,7 +155,11 @@ fn instance(node: &str, mut service: NodeService) -> io::Result<Row> {
     proxy.config.take_if(|all| all.is_empty());
     proxy.upstreams.take_if(|all| all.is_empty());
     proxy.expose.paths.take_if(|all| all.is_empty());
-    let row = ServiceRow { node: node.into(), uuid: Uuid::new_v4(), ..service.into() };
+    let row = ServiceRow {
+        node: node.into(),
+        uuid: Uuid::new_v4(),
+        ..service.into()
+    };
     Ok(Row::Service(Arc::new(row)))
 }
 
@@ -135,7 +167,9 @@ fn instance(node: &str, mut service: NodeService) -> io::Result<Row> {
 pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
     let number = |decoder: &mut Decoder<'_>, name: &str| match decoder.value()? {
         Value::Null => Ok(0),
-        value => value.as_u64().ok_or_else(|| invalid(format!("the field {name} is not a number"))),
+        value => value
+            .as_u64()
+            .ok_or_else(|| invalid(format!("the field {name} is not a number"))),
     };
     let (mut record, mut others) = (KeyRecord::default(), Map::new());
     for _ in 0..decoder.map()? {
@@ -156,7 +190,10 @@ pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
     // A write with `cas=0` takes a key with the index 0 for an absent one.
     let index = Index(record.modify_index.max(1));
     let session = Uuid::try_parse_ascii(&record.session).ok().map(SessionId);
-    let lock = Lock { session, lock_index: record.lock_index };
+    let lock = Lock {
+        session,
+        lock_index: record.lock_index,
+    };
     let mut row = KvRow::new(Tenancy::default(), key, value, record.flags, lock, index);
     row.create_index = Index(record.create_index);
     Ok(Row::Key(Arc::new(row)))
@@ -173,7 +210,9 @@ pub(super) fn session(record: Value) -> io::Result<Row> {
     let id = Uuid::try_parse(&record.id).map_err(|_| invalid("the id is not a UUID"))?;
     let ttl = match record.ttl.as_str() {
         "" => GoDuration::ZERO,
-        text => text.parse().map_err(|_| invalid("the TTL is not a duration"))?,
+        text => text
+            .parse()
+            .map_err(|_| invalid("the TTL is not a duration"))?,
     };
     let ids = |checks: Vec<String>| checks.into_iter().map(Into::into).collect();
     let pair = |check: ServiceCheck| (check.id.into(), check.namespace);
@@ -182,11 +221,17 @@ pub(super) fn session(record: Value) -> io::Result<Row> {
         name: record.name,
         node: record.node.into(),
         lock_delay_ns: record.lock_delay.try_into().unwrap_or_default(),
-        behavior: if record.behavior == "delete" { Behavior::Delete } else { Behavior::Release },
+        behavior: if record.behavior == "delete" {
+            Behavior::Delete
+        } else {
+            Behavior::Release
+        },
         ttl: record.ttl,
         ttl_ms: ttl.to_std().as_millis().try_into().map_err(invalid)?,
         node_checks: record.node_checks.map(ids),
-        service_checks: record.service_checks.map(|all| all.into_iter().map(pair).collect()),
+        service_checks: record
+            .service_checks
+            .map(|all| all.into_iter().map(pair).collect()),
         checks: ids(record.checks),
         create_index: Index(record.create_index),
         modify_index: Index(record.modify_index),
@@ -198,15 +243,31 @@ pub(super) fn coordinates(record: Value) -> io::Result<Vec<Row>> {
     let row = |entry: CoordinateEntry| {
         let point = entry.coord?;
         let (error, adjustment, height) = (point.error, point.adjustment, point.height);
-        let coordinate = Coordinate { vec: point.vec.try_into().ok()?, error, adjustment, height };
-        let row = CoordinateRow { node: entry.node.into(), segment: entry.segment, coordinate };
+        let coordinate = Coordinate {
+            vec: point.vec.try_into().ok()?,
+            error,
+            adjustment,
+            height,
+        };
+        let row = CoordinateRow {
+            node: entry.node.into(),
+            segment: entry.segment,
+            coordinate,
+        };
         Some(Row::Coordinate(Arc::new(row)))
     };
-    Ok(decode::<Vec<CoordinateEntry>>(record)?.into_iter().filter_map(row).collect())
+    Ok(decode::<Vec<CoordinateEntry>>(record)?
+        .into_iter()
+        .filter_map(row)
+        .collect())
 }
 
 pub(super) fn autopilot(record: Value) -> io::Result<Row> {
     let record: AutopilotConfiguration = decode(record)?;
     let (create_index, modify_index) = (Index(record.create_index), Index(record.modify_index));
-    Ok(Row::Autopilot(AutopilotRow { settings: record.into(), create_index, modify_index }))
+    Ok(Row::Autopilot(AutopilotRow {
+        settings: record.into(),
+        create_index,
+        modify_index,
+    }))
 }

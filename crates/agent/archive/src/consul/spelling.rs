@@ -33,7 +33,8 @@ impl Spellings {
         match row {
             Row::Service(service) => {
                 let ids = self.by_node.entry(service.node.folded()).or_default();
-                ids.services.insert((service.id.folded(), service.id.clone()));
+                ids.services
+                    .insert((service.id.folded(), service.id.clone()));
             }
             Row::Check(check) => {
                 let check = Arc::make_mut(check);
@@ -42,7 +43,9 @@ impl Spellings {
                 respell(&mut check.service_id, &ids.services, ServiceId::folded);
             }
             Row::Session(session) => {
-                let Some(ids) = self.by_node.get(&session.node.folded()) else { return };
+                let Some(ids) = self.by_node.get(&session.node.folded()) else {
+                    return;
+                };
                 let session = Arc::make_mut(session);
                 let of_node = session.node_checks.as_deref_mut().unwrap_or_default();
                 let of_services = session.service_checks.as_deref_mut().unwrap_or_default();

@@ -29,7 +29,11 @@ impl ConsulVersion {
 
     /// Unlike `parse`, it also accepts a version that is too old.
     pub fn of(text: &str) -> Option<ConsulVersion> {
-        let mut numbers = text.trim().trim_start_matches('v').split('.').map(str::parse);
+        let mut numbers = text
+            .trim()
+            .trim_start_matches('v')
+            .split('.')
+            .map(str::parse);
         Some(ConsulVersion(numbers.next()?.ok()?, numbers.next()?.ok()?))
     }
 
@@ -55,23 +59,32 @@ impl ConsulVersion {
     /// Only the fields of 1.8 are listed. A field within an ignored one does not count again.
     pub(super) fn ignores_field(self, kind: &str, path: &str) -> bool {
         let fields = FIELDS_OF_OLDEST.iter().find(|(known, _)| *known == kind);
-        let Some((_, fields)) = fields.filter(|_| self == Self::OLDEST) else { return false };
+        let Some((_, fields)) = fields.filter(|_| self == Self::OLDEST) else {
+            return false;
+        };
         let is_known = |path: &str| {
             let mut known = fields.split_whitespace().chain(["Kind", "Name", "Meta"]);
             known.any(|field| is_within(field, path) || is_within(path, field))
         };
         let path = without_positions(path);
-        !is_known(&path) && path.rsplit_once('.').is_none_or(|(parent, _)| is_known(parent))
+        !is_known(&path)
+            && path
+                .rsplit_once('.')
+                .is_none_or(|(parent, _)| is_known(parent))
     }
 }
 
 /// True if `inner` is the field `outer`, or a part of it.
 fn is_within(inner: &str, outer: &str) -> bool {
-    inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    inner
+        .strip_prefix(outer)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 fn without_positions(path: &str) -> String {
-    path.split('[').map(|part| part.split_once(']').map_or(part, |(_, rest)| rest)).collect()
+    path.split('[')
+        .map(|part| part.split_once(']').map_or(part, |(_, rest)| rest))
+        .collect()
 }
 
 /// Why no archive can be written for a version.

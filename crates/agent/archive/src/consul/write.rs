@@ -82,14 +82,21 @@ pub fn convert_in_memory(mut archive: &[u8], version: ConsulVersion) -> io::Resu
     let Written { meta, size, losses } = records(&mut archive, version, &mut state)?;
     let mut writer = begin(Vec::new(), meta, size)?;
     writer.write_all(&state)?;
-    Ok(Converted { archive: writer.finish()?, losses })
+    Ok(Converted {
+        archive: writer.finish()?,
+        losses,
+    })
 }
 
 /// Writes all that comes before the records.
 fn begin<W: Write>(out: W, meta: Meta, records_bytes: u64) -> io::Result<ArchiveWriter<W>> {
     let mut header = Vec::new();
     put(&mut header, &json!({ "LastIndex": meta.index }))?;
-    let meta = Meta { version: VERSION, size: header.len() as u64 + records_bytes, ..meta };
+    let meta = Meta {
+        version: VERSION,
+        size: header.len() as u64 + records_bytes,
+        ..meta
+    };
     let mut writer = ArchiveWriter::new(out, &meta)?;
     writer.write_all(&header)?;
     Ok(writer)
@@ -131,7 +138,9 @@ fn records(
         size += bytes.len() as u64;
         out.write_all(bytes.drain(..).as_slice())
     })?;
-    losses.append(&mut super::mesh_export::write(&mut bytes, &entries, version)?);
+    losses.append(&mut super::mesh_export::write(
+        &mut bytes, &entries, version,
+    )?);
     super::mesh::write_authority(&mut bytes, &authority)?;
     let index = contents.meta.index;
     tombstones.write(&mut bytes, index)?;
@@ -140,7 +149,11 @@ fn records(
         put(&mut bytes, &json!({ "Key": table, "Value": index }))?;
     }
     out.write_all(&bytes)?;
-    Ok(Written { meta: contents.meta, size: size + bytes.len() as u64, losses })
+    Ok(Written {
+        meta: contents.meta,
+        size: size + bytes.len() as u64,
+        losses,
+    })
 }
 
 /// Consul gives a list of keys the highest index among those keys and the tombstones under its
@@ -153,9 +166,15 @@ struct Tombstones(Vec<Vec<u8>>);
 impl Tombstones {
     /// Keys arrive in sorted order.
     fn cover(&mut self, key: &[u8]) {
-        let directory_bytes = key.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
+        let directory_bytes = key
+            .iter()
+            .rposition(|byte| *byte == b'/')
+            .map_or(0, |at| at + 1);
         let directory = key.get(..directory_bytes).unwrap_or_default();
-        let is_covered = self.0.last().is_some_and(|last| last.starts_with(directory));
+        let is_covered = self
+            .0
+            .last()
+            .is_some_and(|last| last.starts_with(directory));
         if self.0.len() < KEYS_WITH_TOMBSTONE_MAX || !is_covered {
             self.0.push(key.to_vec());
         }
@@ -175,10 +194,20 @@ impl Tombstones {
 }
 
 fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
-    let has_template = row.grants().iter().any(|grant| matches!(grant, Grant::Template { .. }));
+    let has_template = row
+        .grants()
+        .iter()
+        .any(|grant| matches!(grant, Grant::Template { .. }));
     (has_template && version < ConsulVersion::TEMPLATED_POLICIES).then(|| {
-        let noun = if row.token().is_some() { "token" } else { "role" };
-        format!("the {noun} {} loses its templated policies: Consul {version} has none", row.id)
+        let noun = if row.token().is_some() {
+            "token"
+        } else {
+            "role"
+        };
+        format!(
+            "the {noun} {} loses its templated policies: Consul {version} has none",
+            row.id
+        )
     })
 }
 
@@ -225,8 +254,18 @@ fn with_node(mut record: Value, name: &NodeName, nodes: &Nodes) -> io::Result<Va
         *name = node.node.as_str().into();
     }
     if let (Some(record), Value::Object(fields)) = (record.as_object_mut(), json!(node)) {
-        let renamed = |name: String| if name == "Meta" { "NodeMeta".to_owned() } else { name };
-        record.extend(fields.into_iter().map(|(name, value)| (renamed(name), value)));
+        let renamed = |name: String| {
+            if name == "Meta" {
+                "NodeMeta".to_owned()
+            } else {
+                name
+            }
+        };
+        record.extend(
+            fields
+                .into_iter()
+                .map(|(name, value)| (renamed(name), value)),
+        );
     }
     Ok(record)
 }
@@ -266,6 +305,9 @@ mod tests {
         for key in bulk.chain(["b/1", "b/2", "b/c/1", "b/d", "e"].map(String::from)) {
             tombstones.cover(key.as_bytes());
         }
-        assert_eq!(tombstones.0[KEYS_WITH_TOMBSTONE_MAX..], [b"b/1".to_vec(), b"b/c/1".to_vec()]);
+        assert_eq!(
+            tombstones.0[KEYS_WITH_TOMBSTONE_MAX..],
+            [b"b/1".to_vec(), b"b/c/1".to_vec()]
+        );
     }
 }

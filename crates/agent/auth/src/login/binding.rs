@@ -43,7 +43,11 @@ impl Claims {
     /// JWT may be incomplete, or says that it is elsewhere, as Entra ID does for many groups.
     pub fn mapped(method: &Method, all: &Value, is_complete: bool) -> Result<Claims, LoginError> {
         let find = |name: &str| {
-            let found = if name.starts_with('/') { all.pointer(name) } else { all.get(name) };
+            let found = if name.starts_with('/') {
+                all.pointer(name)
+            } else {
+                all.get(name)
+            };
             found.filter(|it| !it.is_null())
         };
         let text = |name: &str, value: &Value| match value {
@@ -53,7 +57,11 @@ impl Claims {
             _ => Err(LoginError::ClaimNotScalar(name.to_owned())),
         };
         let mut claims = Claims::default();
-        let MethodConfig { claim_mappings, list_claim_mappings, .. } = &method.config;
+        let MethodConfig {
+            claim_mappings,
+            list_claim_mappings,
+            ..
+        } = &method.config;
         for (kind, mappings) in [("value", claim_mappings), ("list", list_claim_mappings)] {
             let is_unknown = |from: &str| {
                 let is_elsewhere = all
@@ -63,7 +71,9 @@ impl Claims {
                 find(from).is_none() && (!is_complete || is_elsewhere)
             };
             let unknown = mappings.iter().filter(|(from, _)| is_unknown(from));
-            claims.unknown.extend(unknown.map(|(_, to)| [kind.to_owned(), to.clone()]));
+            claims
+                .unknown
+                .extend(unknown.map(|(_, to)| [kind.to_owned(), to.clone()]));
         }
         for (from, to) in claim_mappings {
             let Some(value) = find(from) else { continue };
@@ -71,8 +81,12 @@ impl Claims {
         }
         for (from, to) in list_claim_mappings {
             let Some(values) = find(from) else { continue };
-            let texts = jwt::list(Some(values)).iter().map(|value| text(from, value));
-            claims.list.insert(to.clone(), texts.collect::<Result<_, _>>()?);
+            let texts = jwt::list(Some(values))
+                .iter()
+                .map(|value| text(from, value));
+            claims
+                .list
+                .insert(to.clone(), texts.collect::<Result<_, _>>()?);
         }
         Ok(claims)
     }
@@ -93,17 +107,24 @@ impl Claims {
     /// would pass both `matches` and `!= ""`. Nobody passes a filter about an unknown claim.
     fn pass(&self, method: &Method, filter: &Filter) -> bool {
         let is_unknown = |path: &Vec<String>| {
-            self.unknown.iter().any(|it| it.iter().zip(path).all(|(one, other)| one == other))
+            self.unknown
+                .iter()
+                .any(|it| it.iter().zip(path).all(|(one, other)| one == other))
         };
         let all = self.completed(method);
         !filter.selectors(MAPS).iter().any(is_unknown)
-            && filter
-                .matches_by_depth(|depth| if depth == 1 { self } else { &all }, &Budget::default())
+            && filter.matches_by_depth(
+                |depth| if depth == 1 { self } else { &all },
+                &Budget::default(),
+            )
     }
 
     /// An unknown claim must not be filled in as empty: that could be the name of another grant.
     fn lacks_variable_of(&self, template: &str) -> bool {
-        let variables = template.split("${").skip(1).filter_map(|rest| rest.split_once('}'));
+        let variables = template
+            .split("${")
+            .skip(1)
+            .filter_map(|rest| rest.split_once('}'));
         let mut names = variables.map(|(name, _)| name.trim());
         names.any(|name| self.unknown.iter().any(|path| path.join(".") == name))
     }
@@ -119,7 +140,11 @@ impl Claims {
             .collect_map();
         Claims {
             value,
-            serviceaccount: ServiceAccount { namespace, name, uid },
+            serviceaccount: ServiceAccount {
+                namespace,
+                name,
+                uid,
+            },
             ..Claims::default()
         }
     }
@@ -135,7 +160,9 @@ impl Claims {
         let (mut text, mut rest) = (String::new(), template);
         while let Some((before, after)) = rest.split_once("${") {
             let column = template.len() - after.len() + 1;
-            let (name, after) = after.split_once('}').ok_or(TemplateError::Unclosed { column })?;
+            let (name, after) = after
+                .split_once('}')
+                .ok_or(TemplateError::Unclosed { column })?;
             let account =
                 Some(&self.serviceaccount).filter(|_| method.details.kind == "kubernetes");
             let value = match name.trim() {
@@ -144,10 +171,14 @@ impl Claims {
                 "serviceaccount.namespace" => account.map(|account| &account.namespace),
                 "serviceaccount.name" => account.map(|account| &account.name),
                 "serviceaccount.uid" => account.map(|account| &account.uid),
-                name => name.strip_prefix("value.").and_then(|name| values.get(name)),
+                name => name
+                    .strip_prefix("value.")
+                    .and_then(|name| values.get(name)),
             };
-            let value = value
-                .ok_or_else(|| TemplateError::UnknownVariable { column, name: name.to_owned() })?;
+            let value = value.ok_or_else(|| TemplateError::UnknownVariable {
+                column,
+                name: name.to_owned(),
+            })?;
             (text, rest) = (text + before + &form(value), after);
         }
         Ok(text + rest)
@@ -182,11 +213,16 @@ pub(super) fn bind(
 ) -> Result<Option<Grant>, BindError> {
     let applies = rule.method.eq_ignore_ascii_case(&method.name)
         && !claims.lacks_variable_of(&rule.bind_name)
-        && !rule.variable.as_ref().is_some_and(|name| claims.lacks_variable_of(name))
+        && !rule
+            .variable
+            .as_ref()
+            .is_some_and(|name| claims.lacks_variable_of(name))
         && selector(rule)?.is_none_or(|filter| {
             unmapped(method, &filter).is_none() && claims.pass(method, &filter)
         });
-    applies.then(|| grant(method, rule, claims, datacenter)).transpose()
+    applies
+        .then(|| grant(method, rule, claims, datacenter))
+        .transpose()
 }
 
 fn selector(rule: &BindingDetails) -> Result<Option<Filter>, InvalidSelector> {
@@ -202,9 +238,14 @@ fn unmapped(method: &Method, filter: &Filter) -> Option<String> {
             Some("list") => &method.config.list_claim_mappings,
             _ => return method.details.kind == "kubernetes",
         };
-        path.get(1).is_none_or(|name| mappings.values().any(|to| to == name))
+        path.get(1)
+            .is_none_or(|name| mappings.values().any(|to| to == name))
     };
-    filter.selectors(MAPS).into_iter().find(|path| !is_mapped(path)).map(|path| path.join("."))
+    filter
+        .selectors(MAPS)
+        .into_iter()
+        .find(|path| !is_mapped(path))
+        .map(|path| path.join("."))
 }
 
 fn grant(
@@ -219,7 +260,10 @@ fn grant(
         let bind_type = kind.to_owned();
         match name {
             Ok(name) if is_valid(&name) => Ok(name),
-            Ok(_) => Err(BindError::InvalidName { bind_type, template: template.to_owned() }),
+            Ok(_) => Err(BindError::InvalidName {
+                bind_type,
+                template: template.to_owned(),
+            }),
             Err(why) => Err(BindError::Template { bind_type, why }),
         }
     };
@@ -236,15 +280,28 @@ fn grant(
             let template = name(&rule.bind_name, &|name| Template::named(name).is_some())?;
             let needs_name = Template::named(&template).is_some_and(|found| found.needs_name);
             let name = needs_name
-                .then(|| name(rule.variable.as_deref().unwrap_or_default(), &is_identity_name))
+                .then(|| {
+                    name(
+                        rule.variable.as_deref().unwrap_or_default(),
+                        &is_identity_name,
+                    )
+                })
                 .transpose()?;
-            Grant::Template { template, name, datacenters }
+            Grant::Template {
+                template,
+                name,
+                datacenters,
+            }
         }
         _ if rule.variable.is_some() => return Err(BindError::UnexpectedVariables),
-        "service" => {
-            Grant::Service { name: name(&rule.bind_name, &is_identity_name)?, datacenters }
-        }
-        "node" => Grant::Node { name: name(&rule.bind_name, &is_identity_name)?, datacenter },
+        "service" => Grant::Service {
+            name: name(&rule.bind_name, &is_identity_name)?,
+            datacenters,
+        },
+        "node" => Grant::Node {
+            name: name(&rule.bind_name, &is_identity_name)?,
+            datacenter,
+        },
         "role" => link(AclKind::Role)?,
         "policy" => link(AclKind::Policy)?,
         _ => return Err(BindError::UnknownType(kind.to_owned())),

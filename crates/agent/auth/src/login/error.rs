@@ -92,7 +92,10 @@ pub enum BindError {
     #[error("only a templated policy has BindVars")]
     UnexpectedVariables,
     #[error("failed to validate bindType {bind_type:?}: {why}")]
-    Template { bind_type: String, why: TemplateError },
+    Template {
+        bind_type: String,
+        why: TemplateError,
+    },
     #[error(
         "failed to validate bindType {bind_type:?}: {template:?} does not produce a valid name: is \
          a claim missing?"
@@ -108,7 +111,10 @@ pub(super) enum ProviderError {
     #[error(transparent)]
     PublicKey(#[from] InvalidPublicKey),
     #[error("the provider at {place} failed: {error}")]
-    Failed { place: String, error: Arc<FetchError> },
+    Failed {
+        place: String,
+        error: Arc<FetchError>,
+    },
     #[error("the provider's issuer does not match OIDCDiscoveryURL")]
     OtherIssuer,
     #[error("the provider did not return a key set")]

@@ -33,7 +33,9 @@ pub(super) async fn verify(
         };
     let json = |part| {
         let value = decode(part).and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        value.filter(Value::is_object).ok_or(LoginError::MalformedPart)
+        value
+            .filter(Value::is_object)
+            .ok_or(LoginError::MalformedPart)
     };
     let (fields, allowed) = (json(header)?, &method.config.algorithms);
     let algorithm = text(&fields, "/alg");
@@ -42,14 +44,20 @@ pub(super) async fn verify(
     if !is_allowed || fields.get("crit").is_some() {
         return Err(LoginError::AlgorithmNotAllowed);
     }
-    let (message, signature) =
-        (format!("{header}.{payload}"), decode(signature).unwrap_or_default());
+    let (message, signature) = (
+        format!("{header}.{payload}"),
+        decode(signature).unwrap_or_default(),
+    );
     for age_max in [RENEW_AFTER, FETCH_PAUSE] {
         let provider = providers.of(method, age_max).await?;
         if provider.keys.is_empty() && age_max == FETCH_PAUSE {
             return Err(LoginError::NoUsableKey);
         }
-        if provider.keys.iter().any(|key| key.has_signed(algorithm, &message, &signature)) {
+        if provider
+            .keys
+            .iter()
+            .any(|key| key.has_signed(algorithm, &message, &signature))
+        {
             let claims = json(payload)?;
             let issuer = text(&provider.discovery, "/issuer");
             check(&method.config, issuer, &claims, unix_time().as_secs_f64())?;
@@ -67,12 +75,18 @@ pub(super) fn check(
     now: f64,
 ) -> Result<(), ClaimError> {
     let time = |name: &'static str| {
-        claims.get(name).map(|at| at.as_f64().ok_or(ClaimError::NotANumber(name))).transpose()
+        claims
+            .get(name)
+            .map(|at| at.as_f64().ok_or(ClaimError::NotANumber(name)))
+            .transpose()
     };
     let seconds = |span: GoDuration| (span.0 != 0).then(|| span.to_std().as_secs_f64());
     let skew = seconds(config.clock_skew_leeway).unwrap_or(SKEW_S);
     // The other two leeways only stand in for missing claims. Source: Consul 1.8.7, observed.
-    let begins = time("nbf")?.into_iter().chain(time("iat")?).reduce(f64::max);
+    let begins = time("nbf")?
+        .into_iter()
+        .chain(time("iat")?)
+        .reduce(f64::max);
     let ends = time("exp")?
         .or(begins.map(|at| at + seconds(config.expiration_leeway).unwrap_or(LIFE_S)))
         .ok_or(ClaimError::NoTime)?;
@@ -85,21 +99,32 @@ pub(super) fn check(
     }
     if begins.is_some_and(|at| now + skew < at) {
         let is_iat = time("iat")? == begins && time("nbf")?.is_none_or(|at| at <= now + skew);
-        return Err(if is_iat { ClaimError::IssuedInFuture } else { ClaimError::NotValidYet });
+        return Err(if is_iat {
+            ClaimError::IssuedInFuture
+        } else {
+            ClaimError::NotValidYet
+        });
     }
     if now - skew > ends {
         return Err(ClaimError::Expired);
     }
     let audiences = list(claims.get("aud"));
     let has = |name: &String| audiences.iter().any(|audience| audience == name);
-    let fits = match (config.bound_audiences.is_empty(), config.client_id.is_empty()) {
+    let fits = match (
+        config.bound_audiences.is_empty(),
+        config.client_id.is_empty(),
+    ) {
         (true, true) => audiences.is_empty(),
         (is_unbound, has_no_client) => {
             (is_unbound || config.bound_audiences.iter().any(has))
                 && (has_no_client || has(&config.client_id))
         }
     };
-    if fits { Ok(()) } else { Err(ClaimError::OtherAudience) }
+    if fits {
+        Ok(())
+    } else {
+        Err(ClaimError::OtherAudience)
+    }
 }
 
 /// A claim may have one value in place of a list.

@@ -12,8 +12,9 @@ use serde_json::Value;
 
 use super::fetch::text;
 
-pub(super) const ALGORITHMS: [&str; 9] =
-    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
+pub(super) const ALGORITHMS: [&str; 9] = [
+    "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA",
+];
 pub(super) const KEY_KINDS: &str = "RSA with at least 2048 bits, P-256, P-384 or Ed25519";
 const VERIFIERS: [&dyn VerificationAlgorithm; 9] = [
     &signature::RSA_PKCS1_2048_8192_SHA256,
@@ -37,7 +38,9 @@ impl PublicKey {
         let pem = pem.trim_start_matches('\u{feff}');
         let der = match CertificateDer::from_pem_slice(pem.as_bytes()) {
             _ if pem.matches("-----BEGIN").count() != 1 => return None,
-            Ok(whole) => ParsedCertificate::try_from(&whole).ok()?.subject_public_key_info(),
+            Ok(whole) => ParsedCertificate::try_from(&whole)
+                .ok()?
+                .subject_public_key_info(),
             Err(_) => SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?,
         };
         let bits = yasna::parse_der(&der, |reader| {
@@ -58,7 +61,10 @@ impl PublicKey {
         Some(PublicKey(match (text(key, "/kty"), text(key, "/crv")) {
             _ if text(key, "/use") == "enc" => return None,
             ("RSA", _) => {
-                let numbers = [number("/n").filter(|it| it.len() >= 2048 / 8)?, number("/e")?];
+                let numbers = [
+                    number("/n").filter(|it| it.len() >= 2048 / 8)?,
+                    number("/e")?,
+                ];
                 yasna::construct_der(|writer| {
                     writer.write_sequence(|fields| {
                         numbers
@@ -74,15 +80,22 @@ impl PublicKey {
     }
 
     pub fn has_signed(&self, algorithm: &str, message: &str, signature: &[u8]) -> bool {
-        let found = ALGORITHMS.into_iter().zip(VERIFIERS).find(|(name, _)| *name == algorithm);
+        let found = ALGORITHMS
+            .into_iter()
+            .zip(VERIFIERS)
+            .find(|(name, _)| *name == algorithm);
         found.is_some_and(|(_, verifier)| {
-            UnparsedPublicKey::new(verifier, &self.0).verify(message.as_bytes(), signature).is_ok()
+            UnparsedPublicKey::new(verifier, &self.0)
+                .verify(message.as_bytes(), signature)
+                .is_ok()
         })
     }
 }
 
 pub(super) fn decode(text: &str) -> Option<Vec<u8>> {
-    BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
+    BASE64_URL_SAFE_NO_PAD
+        .decode(text.trim_end_matches('='))
+        .ok()
 }
 
 pub(super) fn encode(bytes: impl AsRef<[u8]>) -> String {

@@ -33,7 +33,9 @@ const CONVERSIONS: &[(&str, Conversion)] = &[
 pub(super) fn decode(json: &str) -> Result<MethodConfig, DecodeError> {
     let mut config = parse(json.as_bytes())?;
     for (name, value) in config.as_object_mut().into_iter().flatten() {
-        let known = CONVERSIONS.iter().find(|(field, _)| field.eq_ignore_ascii_case(name));
+        let known = CONVERSIONS
+            .iter()
+            .find(|(field, _)| field.eq_ignore_ascii_case(name));
         *value = known.map_or(string as Conversion, |(_, convert)| *convert)(value.take());
     }
     from_value(config, Unknown::Refuse)
@@ -66,8 +68,14 @@ fn map(value: Value) -> Value {
     };
     let mut merged = Map::new();
     for part in parts {
-        let Value::Object(entries) = part else { continue };
-        merged.extend(entries.into_iter().map(|(name, value)| (name, string(value))));
+        let Value::Object(entries) = part else {
+            continue;
+        };
+        merged.extend(
+            entries
+                .into_iter()
+                .map(|(name, value)| (name, string(value))),
+        );
     }
     merged.into()
 }
@@ -76,9 +84,9 @@ fn map(value: Value) -> Value {
 fn duration(value: Value) -> Value {
     let nanos = match &value {
         Value::Bool(is_set) => Some(i64::from(*is_set)),
-        Value::Number(number) => {
-            number.as_f64().and_then(|nanos| nanos.trunc().to_string().parse().ok())
-        }
+        Value::Number(number) => number
+            .as_f64()
+            .and_then(|nanos| nanos.trunc().to_string().parse().ok()),
         Value::String(text) => match text.strip_prefix("0x") {
             Some(digits) => i64::from_str_radix(digits, 16).ok(),
             None => text.parse().ok(),
@@ -136,8 +144,11 @@ mod tests {
         assert!(config.scopes.is_empty() && config.list_claim_mappings.is_empty());
         assert_eq!(config.client_id, "12");
         assert_eq!(json!(config.claim_mappings), json!({ "a": "b", "c": "1" }));
-        let leeways =
-            [config.expiration_leeway, config.not_before_leeway, config.clock_skew_leeway];
+        let leeways = [
+            config.expiration_leeway,
+            config.not_before_leeway,
+            config.clock_skew_leeway,
+        ];
         assert_eq!(leeways.map(|leeway| leeway.0), [60, 1, 1_000_000_000]);
         assert_eq!((config.uses_pkce, config.logs_claims), (Some(false), true));
     }
@@ -152,7 +163,10 @@ mod tests {
             ("VerboseOIDCLogging", json!("yes")),
             ("bound_issuer", json!("a")),
         ] {
-            let error = decode(&json!({ field: value }).to_string()).err().unwrap().to_string();
+            let error = decode(&json!({ field: value }).to_string())
+                .err()
+                .unwrap()
+                .to_string();
             assert!(error.contains(field), "{error}");
         }
     }

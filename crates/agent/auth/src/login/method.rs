@@ -74,7 +74,11 @@ impl Method {
             return Err(MethodError::NotAMethod.into());
         };
         let config = loose_config::decode(details.config.expose()).map_err(MethodError::Config)?;
-        let method = Method { name: row.name.clone(), details, config };
+        let method = Method {
+            name: row.name.clone(),
+            details,
+            config,
+        };
         method.check()?;
         Ok(method)
     }
@@ -82,16 +86,28 @@ impl Method {
     /// A limit on logins that is set, but that this type of method does not apply. A method that
     /// was stored with one keeps working.
     pub fn ignored_limit(&self) -> Option<&'static str> {
-        let MethodConfig { bound_audiences, bound_issuer, .. } = &self.config;
-        let limits =
-            [("BoundAudiences", bound_audiences.len()), ("BoundIssuer", bound_issuer.len())];
+        let MethodConfig {
+            bound_audiences,
+            bound_issuer,
+            ..
+        } = &self.config;
+        let limits = [
+            ("BoundAudiences", bound_audiences.len()),
+            ("BoundIssuer", bound_issuer.len()),
+        ];
         let found = limits.into_iter().find(|(_, length)| *length > 0);
-        found.filter(|_| self.details.kind == "kubernetes").map(|(name, _)| name)
+        found
+            .filter(|_| self.details.kind == "kubernetes")
+            .map(|(name, _)| name)
     }
 
     fn check(&self) -> Result<(), MethodError> {
         let config = &self.config;
-        let sources = [config.public_keys.len(), config.keys_url.len(), config.discovery_url.len()];
+        let sources = [
+            config.public_keys.len(),
+            config.keys_url.len(),
+            config.discovery_url.len(),
+        ];
         let required: &[_] = match self.details.kind.as_str() {
             "kubernetes" => &[
                 ("Host", config.host.is_empty()),
@@ -124,8 +140,10 @@ impl Method {
         if !config.logout_url.is_empty() && !config.logout_url.starts_with("https://") {
             return Err(MethodError::InsecureLogoutUrl);
         }
-        if let Some(name) =
-            config.algorithms.iter().find(|name| !ALGORITHMS.contains(&name.as_str()))
+        if let Some(name) = config
+            .algorithms
+            .iter()
+            .find(|name| !ALGORITHMS.contains(&name.as_str()))
         {
             return Err(MethodError::UnknownAlgorithm(name.clone()));
         }
@@ -135,7 +153,11 @@ impl Method {
     }
 
     pub(super) fn static_keys(&self) -> Result<Vec<PublicKey>, InvalidPublicKey> {
-        let keys = self.config.public_keys.iter().map(|pem| PublicKey::from_pem(pem));
+        let keys = self
+            .config
+            .public_keys
+            .iter()
+            .map(|pem| PublicKey::from_pem(pem));
         keys.collect::<Option<_>>().ok_or(InvalidPublicKey)
     }
 }

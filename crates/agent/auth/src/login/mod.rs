@@ -68,9 +68,18 @@ impl Authenticator for Logins {
         login: Login,
     ) -> Pending<'a, Result<LoginOutcome, ClusterError>> {
         Box::pin(async move {
-            let _permit = self.permits.try_acquire().map_err(|_| ClusterError::Overloaded)?;
-            let Login { method: name, meta, step } = login;
-            let Some(row) = read(server, AclQuery::Get(AclKind::Method, name.clone())).await?.pop()
+            let _permit = self
+                .permits
+                .try_acquire()
+                .map_err(|_| ClusterError::Overloaded)?;
+            let Login {
+                method: name,
+                meta,
+                step,
+            } = login;
+            let Some(row) = read(server, AclQuery::Get(AclKind::Method, name.clone()))
+                .await?
+                .pop()
             else {
                 return Ok(LoginOutcome::Denied(format!(
                     "ACL not found: auth method {name:?} not found"
@@ -80,25 +89,45 @@ impl Authenticator for Logins {
                 Ok(method) => method,
                 Err(why) => return Ok(failed(why)),
             };
-            let with_meta = |claims| Identity { claims, meta: meta.clone(), ..Identity::default() };
+            let with_meta = |claims| Identity {
+                claims,
+                meta: meta.clone(),
+                ..Identity::default()
+            };
             let identity = match (method.details.kind.as_str(), step) {
                 ("jwt", LoginStep::Bearer(token)) => {
                     let claims = jwt::verify(&self.providers, &method, &token).await;
-                    claims.and_then(|claims| Claims::mapped(&method, &claims, true)).map(with_meta)
+                    claims
+                        .and_then(|claims| Claims::mapped(&method, &claims, true))
+                        .map(with_meta)
                 }
                 ("kubernetes", LoginStep::Bearer(token)) => {
                     kubernetes::verify(&method, &token).await.map(with_meta)
                 }
-                ("oidc", LoginStep::Begin { redirect_uri, client_nonce }) => {
+                (
+                    "oidc",
+                    LoginStep::Begin {
+                        redirect_uri,
+                        client_nonce,
+                    },
+                ) => {
                     let page =
                         oidc::begin(&self.providers, &method, redirect_uri, meta, &client_nonce)
                             .await;
                     return Ok(page.map_or_else(failed, LoginOutcome::Page));
                 }
-                ("oidc", LoginStep::Finish { state, code, client_nonce }) => {
-                    oidc::finish(&self.providers, &method, (&state, &client_nonce), &code).await
-                }
-                (kind, _) => Err(LoginError::OtherType { method: name, kind: kind.to_owned() }),
+                (
+                    "oidc",
+                    LoginStep::Finish {
+                        state,
+                        code,
+                        client_nonce,
+                    },
+                ) => oidc::finish(&self.providers, &method, (&state, &client_nonce), &code).await,
+                (kind, _) => Err(LoginError::OtherType {
+                    method: name,
+                    kind: kind.to_owned(),
+                }),
             };
             match identity {
                 Ok(identity) => make_token(server, &method, identity, &self.datacenter).await,
@@ -113,7 +142,10 @@ fn failed(why: impl std::error::Error) -> LoginOutcome {
 }
 
 async fn read(server: &dyn Cluster, which: AclQuery) -> Result<Vec<AclRow>, ClusterError> {
-    Ok(server.read(query::acl(which), Read::of(&Caller::Server)).await?.clone())
+    Ok(server
+        .read(query::acl(which), Read::of(&Caller::Server))
+        .await?
+        .clone())
 }
 
 async fn make_token(
@@ -122,7 +154,11 @@ async fn make_token(
     identity: Identity,
     datacenter: &str,
 ) -> Result<LoginOutcome, ClusterError> {
-    let Identity { claims, meta, logout_url } = identity;
+    let Identity {
+        claims,
+        meta,
+        logout_url,
+    } = identity;
     if !claims.unknown.is_empty() {
         tracing::warn!(
             method = method.name,
@@ -132,13 +168,22 @@ async fn make_token(
     }
     let mut grants = Vec::new();
     for row in read(server, AclQuery::List(AclKind::BindingRule)).await? {
-        let Details::BindingRule(rule) = row.details else { continue };
+        let Details::BindingRule(rule) = row.details else {
+            continue;
+        };
         let grant = match binding::bind(method, &rule, &claims, datacenter) {
             Ok(grant) => grant,
-            Err(why) => return Ok(LoginOutcome::Failed(format!("binding rule {}: {why}", row.id))),
+            Err(why) => {
+                return Ok(LoginOutcome::Failed(format!(
+                    "binding rule {}: {why}",
+                    row.id
+                )));
+            }
         };
         if let Some(Grant::Link { kind, name, .. }) = &grant
-            && read(server, AclQuery::Named(*kind, name.clone())).await?.is_empty()
+            && read(server, AclQuery::Named(*kind, name.clone()))
+                .await?
+                .is_empty()
         {
             continue;
         }
@@ -159,8 +204,11 @@ async fn make_token(
         ttl_ns: method.details.token_ttl_ns,
         ..TokenDetails::default()
     };
-    let meta =
-        if meta.is_empty() { String::new() } else { format!(": {}", serde_json::json!(meta)) };
+    let meta = if meta.is_empty() {
+        String::new()
+    } else {
+        format!(": {}", serde_json::json!(meta))
+    };
     let row = AclRow {
         name: claims
             .fill_in(method, &method.details.token_name_format, str::to_owned)
@@ -169,7 +217,10 @@ async fn make_token(
         ..AclRow::new(&new_id(), Details::Token(token))
     };
     match server
-        .propose(Command::Acl(AclCommand::Create(Box::new(row))), Write::of_server())
+        .propose(
+            Command::Acl(AclCommand::Create(Box::new(row))),
+            Write::of_server(),
+        )
         .await?
     {
         Outcome::Acl(row) => Ok(LoginOutcome::Token { row, logout_url }),

@@ -52,22 +52,39 @@ pub(super) async fn begin(
         redirect_uri,
         meta,
     };
-    let (key, content) = (key(method, client_nonce), encode(serde_json::json!(state).to_string()));
+    let (key, content) = (
+        key(method, client_nonce),
+        encode(serde_json::json!(state).to_string()),
+    );
     let verifier = verifier(method, &key, &state);
     let challenge = verifier.map(|text| encode(digest::digest(&digest::SHA256, text.as_bytes())));
     let fields = [
         ("response_type", "code"),
         ("client_id", &config.client_id),
         ("redirect_uri", &state.redirect_uri),
-        ("scope", &[&["openid".to_owned()], &config.scopes[..]].concat().join(" ")),
+        (
+            "scope",
+            &[&["openid".to_owned()], &config.scopes[..]]
+                .concat()
+                .join(" "),
+        ),
         ("acr_values", &config.acr_values.join(" ")),
         ("nonce", &state.nonce),
-        ("state", &format!("{content}.{}", encode(hmac::sign(&key, content.as_bytes())))),
+        (
+            "state",
+            &format!("{content}.{}", encode(hmac::sign(&key, content.as_bytes()))),
+        ),
         ("code_challenge", challenge.as_deref().unwrap_or_default()),
-        ("code_challenge_method", if challenge.is_some() { "S256" } else { "" }),
+        (
+            "code_challenge_method",
+            if challenge.is_some() { "S256" } else { "" },
+        ),
     ];
-    url(text(&provider.discovery, "/authorization_endpoint"), &fields)
-        .ok_or(LoginError::NoLoginPage)
+    url(
+        text(&provider.discovery, "/authorization_endpoint"),
+        &fields,
+    )
+    .ok_or(LoginError::NoLoginPage)
 }
 
 /// Trades the code for the claims of the person.
@@ -88,7 +105,13 @@ pub(super) async fn finish(
         ("redirect_uri", &state.redirect_uri),
         ("code_verifier", &verifier),
     ];
-    let tokens = redeem(&at("/token_endpoint")?, method, &provider.discovery, &fields).await?;
+    let tokens = redeem(
+        &at("/token_endpoint")?,
+        method,
+        &provider.discovery,
+        &fields,
+    )
+    .await?;
     if text(&tokens, "/id_token").is_empty() {
         return Err(LoginError::NoIdToken);
     }
@@ -112,11 +135,23 @@ pub(super) async fn finish(
     let logout = Some(&*config.logout_url)
         .filter(|url| !url.is_empty())
         .unwrap_or(text(&provider.discovery, "/end_session_endpoint"));
-    let back = config.logout_redirect_uris.first().map_or("", String::as_str);
-    let logout_url =
-        url(logout, &[("client_id", &config.client_id), ("post_logout_redirect_uri", back)])
-            .unwrap_or_default();
-    Ok(Identity { claims, meta: state.meta, logout_url })
+    let back = config
+        .logout_redirect_uris
+        .first()
+        .map_or("", String::as_str);
+    let logout_url = url(
+        logout,
+        &[
+            ("client_id", &config.client_id),
+            ("post_logout_redirect_uri", back),
+        ],
+    )
+    .unwrap_or_default();
+    Ok(Identity {
+        claims,
+        meta: state.meta,
+        logout_url,
+    })
 }
 
 /// Adds the claims that the ID token lacks.
@@ -125,17 +160,23 @@ async fn add_userinfo(
     access_token: &str,
     claims: &mut Value,
 ) -> Result<(), FetchError> {
-    let more = endpoint.send(Some(&format!("Bearer {access_token}")), None).await?;
+    let more = endpoint
+        .send(Some(&format!("Bearer {access_token}")), None)
+        .await?;
     // Some providers send it as a number.
     let subject = |all: &Value| {
-        all.get("sub").map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned))
+        all.get("sub")
+            .map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned))
     };
     let is_same = subject(&more) == subject(claims);
     let (Value::Object(claims), Value::Object(more), true) = (claims, more, is_same) else {
-        return Err(FetchError::Failed("its response is not about the person who logs in".into()));
+        return Err(FetchError::Failed(
+            "its response is not about the person who logs in".into(),
+        ));
     };
     claims.retain(|_, value| !value.is_null());
-    more.into_iter().for_each(|(name, value)| _ = claims.entry(name).or_insert(value));
+    more.into_iter()
+        .for_each(|(name, value)| _ = claims.entry(name).or_insert(value));
     Ok(())
 }
 
@@ -156,8 +197,15 @@ async fn redeem(
         BASE64_STANDARD.encode(client.map(|(_, text)| escaped(text)).join(":"))
     );
     let send = |is_basic: bool| {
-        let body = if is_basic { form(fields) } else { form(&[fields, &client].concat()) };
-        endpoint.send(is_basic.then_some(&basic), Some(("application/x-www-form-urlencoded", body)))
+        let body = if is_basic {
+            form(fields)
+        } else {
+            form(&[fields, &client].concat())
+        };
+        endpoint.send(
+            is_basic.then_some(&basic),
+            Some(("application/x-www-form-urlencoded", body)),
+        )
     };
     let ways = jwt::list(discovery.get("token_endpoint_auth_methods_supported"));
     let is_basic = ways.is_empty() || ways.contains(&"client_secret_basic".into());
@@ -199,12 +247,18 @@ fn url(page: &str, fields: &[(&str, &str)]) -> Option<String> {
 
 fn form(fields: &[(&str, &str)]) -> String {
     let given = fields.iter().filter(|(_, value)| !value.is_empty());
-    given.map(|(name, value)| format!("{name}={}", escaped(value))).collect::<Vec<_>>().join("&")
+    given
+        .map(|(name, value)| format!("{name}={}", escaped(value)))
+        .collect::<Vec<_>>()
+        .join("&")
 }
 
 fn escaped(text: &str) -> String {
-    const RESERVED: &AsciiSet =
-        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
     utf8_percent_encode(text, RESERVED).to_string()
 }
 

@@ -53,7 +53,10 @@ impl LastFetch {
     fn new(now: Instant, fetched: FetchResult, previous: Option<LastFetch>) -> LastFetch {
         let earlier = previous.and_then(|previous| previous.result.ok());
         let earlier = earlier.filter(|provider| provider.is_trusted(now));
-        LastFetch { at: now, result: fetched.or_else(|why| earlier.ok_or(why)) }
+        LastFetch {
+            at: now,
+            result: fetched.or_else(|why| earlier.ok_or(why)),
+        }
     }
 
     /// True if logins use its result, and do not ask the provider again.
@@ -80,13 +83,17 @@ impl Providers {
     ) -> Result<Arc<Provider>, ProviderError> {
         let place = {
             let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let place =
-                all.find(&method.details.config, |place| Some(place.clone())).unwrap_or_default();
+            let place = all
+                .find(&method.details.config, |place| Some(place.clone()))
+                .unwrap_or_default();
             all.insert(method.details.config.clone(), place.clone(), 1);
             place
         };
         let mut last = place.lock().await;
-        if let Some(last) = last.as_ref().filter(|last| last.is_valid(Instant::now(), age_max)) {
+        if let Some(last) = last
+            .as_ref()
+            .filter(|last| last.is_valid(Instant::now(), age_max))
+        {
             return last.result.clone();
         }
         let fetched = fetch(method).await.map(Arc::new);
@@ -107,8 +114,9 @@ async fn fetch(method: &Method) -> Result<Provider, ProviderError> {
         "" => Endpoint::new(&config.keys_url, &config.keys_ca)?,
         issuer => {
             let url = format!("{issuer}/.well-known/openid-configuration");
-            provider.discovery =
-                Endpoint::new(&url, &config.discovery_ca)?.json(None, None).await?;
+            provider.discovery = Endpoint::new(&url, &config.discovery_ca)?
+                .json(None, None)
+                .await?;
             if text(&provider.discovery, "/issuer").trim_end_matches('/') != issuer {
                 return Err(ProviderError::OtherIssuer);
             }
@@ -116,9 +124,16 @@ async fn fetch(method: &Method) -> Result<Provider, ProviderError> {
         }
     };
     let set = of_keys.json(None, None).await?;
-    let keys = set.get("keys").and_then(Value::as_array).ok_or(ProviderError::NoKeySet)?;
+    let keys = set
+        .get("keys")
+        .and_then(Value::as_array)
+        .ok_or(ProviderError::NoKeySet)?;
     Ok(Provider {
-        keys: keys.iter().filter_map(PublicKey::from_jwk).take(KEYS_MAX).collect(),
+        keys: keys
+            .iter()
+            .filter_map(PublicKey::from_jwk)
+            .take(KEYS_MAX)
+            .collect(),
         ..provider
     })
 }
@@ -130,7 +145,11 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     fn success(now: Instant) -> LastFetch {
-        let provider = Provider { keys: Vec::new(), discovery: Value::Null, fetched_at: now };
+        let provider = Provider {
+            keys: Vec::new(),
+            discovery: Value::Null,
+            fetched_at: now,
+        };
         LastFetch::new(now, Ok(Arc::new(provider)), None)
     }
 

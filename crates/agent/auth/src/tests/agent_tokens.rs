@@ -20,7 +20,9 @@ fn with_token(mut config: RuntimeConfig, kind: &str, secret: &str) -> RuntimeCon
 }
 
 fn set_default_by_api(access: &AgentAccess, secret: &str) {
-    access.set(TokenKind::parse("default").unwrap(), secret.into()).unwrap();
+    access
+        .set(TokenKind::parse("default").unwrap(), secret.into())
+        .unwrap();
 }
 
 fn describe(caller: Caller) -> String {
@@ -40,23 +42,66 @@ fn check(case: &str, config: &RuntimeConfig, kinds: &[&str], expected: [&str; 3]
         config = with_token(config, kind, kind);
     }
     let access = AgentAccess::open(&config).unwrap();
-    let found = [access.default_token(), access.agent_token(), access.dns_token()];
+    let found = [
+        access.default_token(),
+        access.agent_token(),
+        access.dns_token(),
+    ];
     assert_eq!(found.map(describe), expected, "{case}");
 }
 
 #[test]
 fn only_the_default_token_stands_in_for_others() {
     let (client, server) = (client_config(), server_config());
-    let others =
-        ["agent_recovery", "config_file_service_registration", "initial_management", "replication"];
+    let others = [
+        "agent_recovery",
+        "config_file_service_registration",
+        "initial_management",
+        "replication",
+    ];
     check("no tokens", &client, &[], ["none", "none", "none"]);
-    check("only the default", &client, &["default"], ["default", "default", "default"]);
-    check("only the agent's", &client, &["agent"], ["none", "agent", "none"]);
-    check("only that for DNS", &client, &["dns"], ["none", "none", "dns"]);
-    check("all three", &client, &["default", "agent", "dns"], ["default", "agent", "dns"]);
-    check("all other kinds", &client, &others, ["none", "none", "none"]);
-    check("a server without tokens", &server, &[], ["none", "server", "none"]);
-    check("a server with tokens", &server, &["default", "agent"], ["default", "server", "default"]);
+    check(
+        "only the default",
+        &client,
+        &["default"],
+        ["default", "default", "default"],
+    );
+    check(
+        "only the agent's",
+        &client,
+        &["agent"],
+        ["none", "agent", "none"],
+    );
+    check(
+        "only that for DNS",
+        &client,
+        &["dns"],
+        ["none", "none", "dns"],
+    );
+    check(
+        "all three",
+        &client,
+        &["default", "agent", "dns"],
+        ["default", "agent", "dns"],
+    );
+    check(
+        "all other kinds",
+        &client,
+        &others,
+        ["none", "none", "none"],
+    );
+    check(
+        "a server without tokens",
+        &server,
+        &[],
+        ["none", "server", "none"],
+    );
+    check(
+        "a server with tokens",
+        &server,
+        &["default", "agent"],
+        ["default", "server", "default"],
+    );
 }
 
 /// A client agent that got its certificate and its token with `auto_encrypt.token`.
@@ -64,7 +109,9 @@ fn new_node_config(data_dir: &TempDir) -> RuntimeConfig {
     let mut config = client_config();
     config.role.data_dir = Some(data_dir.path().to_owned());
     config.security.gets_certificate = true;
-    config.settings.replace("auto_encrypt.token", "may add nodes".into());
+    config
+        .settings
+        .replace("auto_encrypt.token", "may add nodes".into());
     config
 }
 
@@ -74,18 +121,37 @@ fn the_token_of_a_new_node_serves_the_node_and_dns_but_no_request() {
     fs::write(data_dir.path().join("node-token"), "node\n").unwrap();
     let config = new_node_config(&data_dir);
     check("no other tokens", &config, &[], ["none", "node", "node"]);
-    check("configured tokens", &config, &["agent", "dns"], ["none", "agent", "dns"]);
-    check("a default token", &config, &["default"], ["default", "node", "default"]);
+    check(
+        "configured tokens",
+        &config,
+        &["agent", "dns"],
+        ["none", "agent", "dns"],
+    );
+    check(
+        "a default token",
+        &config,
+        &["default"],
+        ["default", "node", "default"],
+    );
 
     let mut without_auto_encrypt = config.clone();
     without_auto_encrypt.security.gets_certificate = false;
-    check("no auto_encrypt", &without_auto_encrypt, &[], ["none", "none", "none"]);
+    check(
+        "no auto_encrypt",
+        &without_auto_encrypt,
+        &[],
+        ["none", "none", "none"],
+    );
 }
 
 #[test]
 fn a_new_node_chooses_its_secret_once() {
     let data_dir = TempDir::new().unwrap();
-    let start = || AgentAccess::open(&new_node_config(&data_dir)).unwrap().agent_token();
+    let start = || {
+        AgentAccess::open(&new_node_config(&data_dir))
+            .unwrap()
+            .agent_token()
+    };
     let first = start();
     assert!(tribune_state::acl::is_uuid(first.expose()));
     assert_eq!(start(), first);
@@ -104,7 +170,9 @@ fn a_token_from_the_api_wins_until_a_reload_finds_another_one() {
         let access = AgentAccess::open(&with_token(client_config(), "default", "old")).unwrap();
         set_default_by_api(&access, of_api);
         if let Some(secret) = after_reload {
-            access.reload(&with_token(client_config(), "default", secret)).unwrap();
+            access
+                .reload(&with_token(client_config(), "default", secret))
+                .unwrap();
         }
         assert_eq!(describe(access.default_token()), expected, "{case}");
     }
@@ -138,8 +206,13 @@ fn a_token_from_the_api_survives_a_restart_only_with_persistence() {
 fn a_damaged_file_of_tokens_stops_the_start_and_is_not_quoted() {
     let data_dir = TempDir::new().unwrap();
     fs::write(data_dir.path().join(TOKENS_FILE), r#""top secret""#).unwrap();
-    let error = AgentAccess::open(&persistent_config(&data_dir)).unwrap_err().to_string();
-    assert!(error.contains("it is damaged") && !error.contains("top secret"), "{error}");
+    let error = AgentAccess::open(&persistent_config(&data_dir))
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("it is damaged") && !error.contains("top secret"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -154,7 +227,9 @@ fn only_the_recovery_token_manages_an_agent_without_servers() {
     ] {
         let mut config = with_token(client_config(), "agent_recovery", configured);
         config.security.acl_enabled = has_acls;
-        let rights = AgentAccess::open(&config).unwrap().recovery_rights(&sent.into(), "node1");
+        let rights = AgentAccess::open(&config)
+            .unwrap()
+            .recovery_rights(&sent.into(), "node1");
         assert_eq!(rights.is_some(), expected, "{case}");
     }
 }
@@ -189,12 +264,19 @@ fn the_api_knows_each_token_by_its_current_and_its_earlier_names() {
         ("replication", Some("replication")),
         ("acl_replication_token", Some("replication")),
         ("dns", Some("dns")),
-        ("config_file_service_registration", Some("config_file_service_registration")),
+        (
+            "config_file_service_registration",
+            Some("config_file_service_registration"),
+        ),
         ("initial_management", None),
         ("acl_master_token", None),
         ("Agent", None),
         ("", None),
     ] {
-        assert_eq!(TokenKind::parse(name).map(TokenKind::name), expected, "{name:?}");
+        assert_eq!(
+            TokenKind::parse(name).map(TokenKind::name),
+            expected,
+            "{name:?}"
+        );
     }
 }

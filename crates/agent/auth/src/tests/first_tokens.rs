@@ -28,10 +28,12 @@ fn check_initial_file(case: &str, text: &str, expected: Result<&str, &str>) {
     fs::write(&file, text).unwrap();
     let mut config = server_config();
     config.security.acl_initial_file = Some(file);
-    let found = initial_file::read(&config).map_err(|error| error.to_string()).map(|rows| {
-        let kinds: Vec<_> = rows.iter().map(|row| row.kind().noun()).collect();
-        kinds.join(", ")
-    });
+    let found = initial_file::read(&config)
+        .map_err(|error| error.to_string())
+        .map(|rows| {
+            let kinds: Vec<_> = rows.iter().map(|row| row.kind().noun()).collect();
+            kinds.join(", ")
+        });
     assert!(!format!("{found:?}").contains(SECRET), "{case}");
     assert_outcome(case, found, expected);
 }
@@ -44,13 +46,37 @@ fn an_initial_file_counts_only_if_all_of_it_is_valid() {
         json!({ "Policies": [policy], "Tokens": [token] }).to_string()
     };
     let (rules, damaged) = (r#"acl = "write""#, Err("it is damaged"));
-    check_initial_file("a policy and a token", &file(ID, rules, ID, SECRET), Ok("policy, token"));
+    check_initial_file(
+        "a policy and a token",
+        &file(ID, rules, ID, SECRET),
+        Ok("policy, token"),
+    );
     check_initial_file("empty lists", r#"{"Policies": [], "Tokens": []}"#, Ok(""));
-    check_initial_file("a policy without an id", &file("", rules, ID, SECRET), damaged);
-    check_initial_file("invalid rules", &file(ID, r#"acl = "all""#, ID, SECRET), damaged);
-    check_initial_file("a token without an accessor", &file(ID, rules, "", SECRET), damaged);
-    check_initial_file("a token without a secret", &file(ID, rules, ID, ""), damaged);
-    check_initial_file("a secret that is not a UUID", &file(ID, rules, ID, "root"), damaged);
+    check_initial_file(
+        "a policy without an id",
+        &file("", rules, ID, SECRET),
+        damaged,
+    );
+    check_initial_file(
+        "invalid rules",
+        &file(ID, r#"acl = "all""#, ID, SECRET),
+        damaged,
+    );
+    check_initial_file(
+        "a token without an accessor",
+        &file(ID, rules, "", SECRET),
+        damaged,
+    );
+    check_initial_file(
+        "a token without a secret",
+        &file(ID, rules, ID, ""),
+        damaged,
+    );
+    check_initial_file(
+        "a secret that is not a UUID",
+        &file(ID, rules, ID, "root"),
+        damaged,
+    );
     check_initial_file("a missing list", r#"{"Policies": []}"#, damaged);
     check_initial_file(
         "an unknown list",
@@ -63,10 +89,18 @@ fn an_initial_file_counts_only_if_all_of_it_is_valid() {
 #[test]
 fn only_a_server_reads_an_initial_file_and_only_a_regular_one() {
     let directory = TempDir::new().unwrap();
-    let (present, deleted) = (directory.path().to_owned(), directory.path().join("deleted"));
+    let (present, deleted) = (
+        directory.path().to_owned(),
+        directory.path().join("deleted"),
+    );
     for (case, mut config, path, expected) in [
         ("a deleted file", server_config(), deleted, Ok("0 rows")),
-        ("a directory", server_config(), present.clone(), Err("not a regular file")),
+        (
+            "a directory",
+            server_config(),
+            present.clone(),
+            Err("not a regular file"),
+        ),
         ("a client agent", client_config(), present, Ok("0 rows")),
     ] {
         config.security.acl_initial_file = Some(path);
@@ -77,7 +111,13 @@ fn only_a_server_reads_an_initial_file_and_only_a_regular_one() {
 
 fn bootstrap(cluster: &MemoryCluster) -> Outcome {
     let secret = new_id().as_str().into();
-    apply(cluster, AclCommand::Bootstrap { accessor: new_id(), secret })
+    apply(
+        cluster,
+        AclCommand::Bootstrap {
+            accessor: new_id(),
+            secret,
+        },
+    )
 }
 
 /// `text` makes the content of the file from the reset index.
@@ -96,17 +136,44 @@ fn check_reset(case: &str, mut config: RuntimeConfig, text: fn(u64) -> String, e
     config.role.data_dir = Some(data_dir.path().to_owned());
 
     block_on(Box::pin(allow_bootstrap(&config, &cluster)));
-    assert_eq!(matches!(bootstrap(&cluster), Outcome::Acl(_)), expected, "{case}");
+    assert_eq!(
+        matches!(bootstrap(&cluster), Outcome::Acl(_)),
+        expected,
+        "{case}"
+    );
     block_on(Box::pin(allow_bootstrap(&config, &cluster)));
-    assert!(matches!(bootstrap(&cluster), Outcome::Refused(_)), "{case}, a second time");
+    assert!(
+        matches!(bootstrap(&cluster), Outcome::Refused(_)),
+        "{case}, a second time"
+    );
 }
 
 #[test]
 fn the_reset_index_on_a_server_allows_one_more_bootstrap() {
-    check_reset("the index", server_config(), |index| index.to_string(), true);
-    check_reset("with a line break", server_config(), |index| format!("{index}\n"), true);
-    check_reset("another index", server_config(), |index| (index + 1).to_string(), false);
+    check_reset(
+        "the index",
+        server_config(),
+        |index| index.to_string(),
+        true,
+    );
+    check_reset(
+        "with a line break",
+        server_config(),
+        |index| format!("{index}\n"),
+        true,
+    );
+    check_reset(
+        "another index",
+        server_config(),
+        |index| (index + 1).to_string(),
+        false,
+    );
     check_reset("zero", server_config(), |_| "0".to_owned(), false);
     check_reset("an empty file", server_config(), |_| String::new(), false);
-    check_reset("on a client agent", client_config(), |index| index.to_string(), false);
+    check_reset(
+        "on a client agent",
+        client_config(),
+        |index| index.to_string(),
+        false,
+    );
 }

@@ -24,12 +24,19 @@ pub(crate) fn assert_outcome(
         (Err(error), Err(part)) => error.contains(part),
         _ => false,
     };
-    assert!(is_expected, "{case}: expected {expected:?}, found {found:?}");
+    assert!(
+        is_expected,
+        "{case}: expected {expected:?}, found {found:?}"
+    );
 }
 
 /// Lets the rows of a table be plain function calls.
 pub(crate) fn block_on<T>(future: Pending<'_, T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap()
+        .block_on(future)
 }
 
 pub(crate) fn apply(cluster: &MemoryCluster, command: AclCommand) -> Outcome {

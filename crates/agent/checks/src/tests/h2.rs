@@ -36,17 +36,31 @@ impl Grpc {
                 }
             }
         }));
-        Grpc { address, requests, _tasks: tasks }
+        Grpc {
+            address,
+            requests,
+            _tasks: tasks,
+        }
     }
 
     async fn ask(&self, service: &str, tls: Option<TlsProbe>) -> (String, String) {
         let (address, service) = (self.address.clone(), service.to_owned());
-        run(ProbeSpec::Grpc(GrpcProbe { address, service, tls }), LIMIT).await
+        run(
+            ProbeSpec::Grpc(GrpcProbe {
+                address,
+                service,
+                tls,
+            }),
+            LIMIT,
+        )
+        .await
     }
 }
 
 async fn serve(stream: Box<dyn Stream>, requests: &Requests) {
-    let Ok(mut connection) = server::handshake(stream).await else { return };
+    let Ok(mut connection) = server::handshake(stream).await else {
+        return;
+    };
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         let work = async {
             let (head, question) = take(request).await;
@@ -57,7 +71,10 @@ async fn serve(stream: Box<dyn Stream>, requests: &Requests) {
             headers.insert("content-type", HeaderValue::from_static("application/grpc"));
             if name == "nosuch" {
                 headers.insert("grpc-status", HeaderValue::from_static("5"));
-                headers.insert("grpc-message", HeaderValue::from_static("unknown%20service"));
+                headers.insert(
+                    "grpc-message",
+                    HeaderValue::from_static("unknown%20service"),
+                );
                 let _ = respond.send_response(head, true);
                 return;
             }
@@ -77,7 +94,12 @@ async fn serve(stream: Box<dyn Stream>, requests: &Requests) {
 }
 
 async fn take(request: Request<::h2::RecvStream>) -> (String, Vec<u8>) {
-    let head = format!("{} {} {:?}", request.method(), request.uri().path(), request.headers());
+    let head = format!(
+        "{} {} {:?}",
+        request.method(),
+        request.uri().path(),
+        request.headers()
+    );
     let mut body = request.into_body();
     let mut bytes = Vec::new();
     while let Some(Ok(data)) = body.data().await {
@@ -92,16 +114,34 @@ async fn a_grpc_check_uses_the_health_checking_protocol() {
     let address = server.address.clone();
     for (service, status, output) in [
         ("", "passing", format!("gRPC check {address}: success")),
-        ("svc", "passing", format!("gRPC check {address}/svc: success")),
-        ("sick", "critical", format!("gRPC check {address}/sick: service is NOT_SERVING")),
-        ("nosuch", "critical", "rpc error: code = NotFound desc = unknown service".to_owned()),
+        (
+            "svc",
+            "passing",
+            format!("gRPC check {address}/svc: success"),
+        ),
+        (
+            "sick",
+            "critical",
+            format!("gRPC check {address}/sick: service is NOT_SERVING"),
+        ),
+        (
+            "nosuch",
+            "critical",
+            "rpc error: code = NotFound desc = unknown service".to_owned(),
+        ),
     ] {
         assert_eq!(server.ask(service, None).await, (status.to_owned(), output));
     }
     let (head, question) = server.requests.lock().unwrap()[1].clone();
     assert_eq!(question, [0, 0, 0, 0, 5, 0x0a, 3, b's', b'v', b'c']);
-    assert!(head.starts_with("POST /grpc.health.v1.Health/Check"), "{head}");
-    assert!(head.contains("application/grpc") && head.contains("trailers"), "{head}");
+    assert!(
+        head.starts_with("POST /grpc.health.v1.Health/Check"),
+        "{head}"
+    );
+    assert!(
+        head.contains("application/grpc") && head.contains("trailers"),
+        "{head}"
+    );
 }
 
 #[tokio::test]
@@ -110,7 +150,10 @@ async fn grpc_over_tls_verifies_the_server_unless_disabled() {
     assert_eq!(server.ask("", Some(tls(true))).await.0, "passing");
     let (status, output) = server.ask("", Some(tls(false))).await;
     assert_eq!(status, "critical");
-    assert!(output.starts_with("rpc error: code = Unavailable desc = "), "{output}");
+    assert!(
+        output.starts_with("rpc error: code = Unavailable desc = "),
+        "{output}"
+    );
 }
 
 #[tokio::test]
@@ -118,7 +161,10 @@ async fn pings_are_answered_with_tls_and_without() {
     for is_tls in [false, true] {
         let server = Grpc::start(is_tls).await;
         let settings = is_tls.then(|| tls(true));
-        let probe = TcpProbe { address: server.address.clone(), tls: settings };
+        let probe = TcpProbe {
+            address: server.address.clone(),
+            tls: settings,
+        };
         let found = run(ProbeSpec::H2ping(probe), LIMIT).await;
         let expected = format!("HTTP/2 ping {}: Success", server.address);
         assert_eq!(found, ("passing".to_owned(), expected));
@@ -129,14 +175,26 @@ async fn pings_are_answered_with_tls_and_without() {
 async fn a_server_without_http2_fails_in_time_with_a_reason() {
     let closed = format!("127.0.0.1:{}", closed_port().await);
     let refused = format!("dial tcp {closed}: connect: connection refused");
-    let ping = |address: &str| ProbeSpec::H2ping(TcpProbe { address: address.into(), tls: None });
+    let ping = |address: &str| {
+        ProbeSpec::H2ping(TcpProbe {
+            address: address.into(),
+            tls: None,
+        })
+    };
     let ask = |address: &str| {
         let (address, service) = (address.to_owned(), String::new());
-        ProbeSpec::Grpc(GrpcProbe { address, service, tls: None })
+        ProbeSpec::Grpc(GrpcProbe {
+            address,
+            service,
+            tls: None,
+        })
     };
     let dialing = format!("transport: Error while dialing: {refused}");
     for (spec, output) in [
-        (ping(&closed), format!("Failed to dial to {closed}: {refused}")),
+        (
+            ping(&closed),
+            format!("Failed to dial to {closed}: {refused}"),
+        ),
         (
             ask(&closed),
             format!("rpc error: code = Unavailable desc = connection error: desc = \"{dialing}\""),
@@ -157,5 +215,8 @@ async fn a_server_without_http2_fails_in_time_with_a_reason() {
     let expected = format!("HTTP/2 ping {address}: no answer within 100ms");
     assert_eq!((status.as_str(), output), ("critical", expected));
     let (_, output) = run(ask(&address), limit).await;
-    assert_eq!(output, "rpc error: code = DeadlineExceeded desc = context deadline exceeded");
+    assert_eq!(
+        output,
+        "rpc error: code = DeadlineExceeded desc = context deadline exceeded"
+    );
 }

@@ -4,14 +4,19 @@ use super::*;
 
 #[tokio::test]
 async fn an_answers_status_decides_and_its_output_reads_as_consuls() {
-    for (line, status) in
-        [("200 OK", "passing"), ("429 Too Many Requests", "warning"), ("404 Not Found", "critical")]
-    {
+    for (line, status) in [
+        ("200 OK", "passing"),
+        ("429 Too Many Requests", "warning"),
+        ("404 Not Found", "critical"),
+    ] {
         let answer = format!("HTTP/1.1 {line}\r\nContent-Length: 2\r\n\r\n[]");
         let server = Canned::start(&answer).await;
         let (found, output) = server.probe(get("/x?keys")).await;
         let expected = format!("HTTP GET http://127.0.0.1:<port>/x?keys: {line} Output: []");
-        assert_eq!((found.as_str(), server.without_port(&output)), (status, expected));
+        assert_eq!(
+            (found.as_str(), server.without_port(&output)),
+            (status, expected)
+        );
     }
 }
 
@@ -46,12 +51,17 @@ async fn an_http_probe_sends_the_configured_request() {
 #[tokio::test]
 async fn redirects_are_followed_unless_disabled() {
     let last = Canned::start("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
-    let answer =
-        format!("HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:{}/b\r\n\r\n", last.port);
+    let answer = format!(
+        "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:{}/b\r\n\r\n",
+        last.port
+    );
     let first = Canned::start(&answer).await;
     assert_eq!(first.probe(get("/a")).await.0, "passing");
     assert!(last.requests()[0].starts_with("GET /b "));
-    let stays = HttpProbe { follow_redirects: false, ..get("/a") };
+    let stays = HttpProbe {
+        follow_redirects: false,
+        ..get("/a")
+    };
     let (status, output) = first.probe(stays).await;
     assert_eq!(status, "critical");
     assert!(output.contains(": 302 Found Output: "), "{output}");
@@ -78,7 +88,9 @@ fn with_secrets() -> HttpProbe {
 fn has_secrets(request: &str) -> bool {
     let request = request.to_lowercase();
     assert!(request.contains("x-other: kept\r\n"), "{request}");
-    let count = (1..=6).filter(|number| request.contains(&format!("s{number}\r\n"))).count();
+    let count = (1..=6)
+        .filter(|number| request.contains(&format!("s{number}\r\n")))
+        .count();
     assert!(count == 0 || count == 6, "{request}");
     count == 6
 }
@@ -108,7 +120,10 @@ async fn a_circle_of_redirections_ends() {
     let server = Canned::start("HTTP/1.1 307 Go\r\nLocation: /again\r\n\r\n").await;
     let (status, output) = server.probe(get("/")).await;
     let expected = "Get \"http://127.0.0.1:<port>/\": stopped after 10 redirects";
-    assert_eq!((status.as_str(), server.without_port(&output).as_str()), ("critical", expected));
+    assert_eq!(
+        (status.as_str(), server.without_port(&output).as_str()),
+        ("critical", expected)
+    );
     assert_eq!(server.requests().len(), 11);
 }
 
@@ -143,7 +158,10 @@ async fn the_head_of_an_answer_decides_if_its_body_does_not_end() {
     let sends = async {
         let (mut stream, _) = listener.accept().await.unwrap();
         head(&mut stream).await;
-        stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nsome").await.unwrap();
+        stream
+            .write_all(b"HTTP/1.1 200 OK\r\n\r\nsome")
+            .await
+            .unwrap();
         // The probe runs on this thread, and needs a few turns to read what has arrived.
         time_out_after(async {
             for _ in 0..1000 {
@@ -170,11 +188,21 @@ async fn of_an_endless_body_no_more_is_read_than_the_limit() {
         // Ends only when the probe hangs up.
         while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
     }));
-    let (status, output) =
-        run(ProbeSpec::Http(get(&format!("http://127.0.0.1:{port}/"))), LIMIT).await;
+    let (status, output) = run(
+        ProbeSpec::Http(get(&format!("http://127.0.0.1:{port}/"))),
+        LIMIT,
+    )
+    .await;
     assert_eq!(status, "passing");
-    assert!(output.ends_with(&format!("Output: {}", "x".repeat(64))), "{output}");
-    tokio::time::timeout(LIMIT, tasks.join_next()).await.unwrap().unwrap().unwrap();
+    assert!(
+        output.ends_with(&format!("Output: {}", "x".repeat(64))),
+        "{output}"
+    );
+    tokio::time::timeout(LIMIT, tasks.join_next())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
 }
 
 #[tokio::test]

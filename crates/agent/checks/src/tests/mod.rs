@@ -47,7 +47,11 @@ impl Canned {
                 let _ = stream.write_all(answer.as_bytes()).await;
             }
         }));
-        Canned { port, requests, _tasks: tasks }
+        Canned {
+            port,
+            requests,
+            _tasks: tasks,
+        }
     }
 
     async fn probe(&self, probe: HttpProbe) -> (String, String) {
@@ -118,7 +122,9 @@ async fn time_out_after<T>(event: impl Future<Output = T>) -> T {
 async fn closed_port() -> u16 {
     // A connection holds the port, so that no other test gets it. A socket that is only bound
     // would not do: macOS ignores its clients instead of refusing them.
-    let other_end = Box::leak(Box::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap()));
+    let other_end = Box::leak(Box::new(
+        std::net::TcpListener::bind("127.0.0.1:0").unwrap(),
+    ));
     let socket = std::net::TcpStream::connect(other_end.local_addr().unwrap()).unwrap();
     let socket = Box::leak(Box::new(socket));
     socket.local_addr().unwrap().port()
@@ -142,7 +148,10 @@ fn acceptor(alpn: &[u8]) -> (TlsAcceptor, String) {
 }
 
 fn tls(skip_verify: bool) -> TlsProbe {
-    TlsProbe { server_name: "localhost".into(), skip_verify }
+    TlsProbe {
+        server_name: "localhost".into(),
+        skip_verify,
+    }
 }
 
 /// A folder of this test alone.

@@ -25,6 +25,10 @@ pub mod testing {
             has_other_default_route: false,
         };
         let whole = if address.is_ipv4() { 32 } else { 128 };
-        InterfaceAddress { interface, address, prefix_bits: prefix_bits.parse().unwrap_or(whole) }
+        InterfaceAddress {
+            interface,
+            address,
+            prefix_bits: prefix_bits.parse().unwrap_or(whole),
+        }
     }
 }

@@ -60,9 +60,13 @@ impl Environment for Machine {
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
         let limit = u64::try_from(FILE_BYTES_MAX).unwrap_or(u64::MAX);
         let mut bytes = Vec::new();
-        fs::File::open(path)?.take(limit + 1).read_to_end(&mut bytes)?;
+        fs::File::open(path)?
+            .take(limit + 1)
+            .read_to_end(&mut bytes)?;
         if bytes.len() > FILE_BYTES_MAX {
-            return Err(io::Error::other(format!("larger than {FILE_BYTES_MAX} bytes")));
+            return Err(io::Error::other(format!(
+                "larger than {FILE_BYTES_MAX} bytes"
+            )));
         }
         Ok(bytes)
     }
@@ -79,14 +83,20 @@ impl Environment for Machine {
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<OsString>> {
-        fs::read_dir(path)?.map(|entry| Ok(entry?.file_name())).collect()
+        fs::read_dir(path)?
+            .map(|entry| Ok(entry?.file_name()))
+            .collect()
     }
 
     fn hostname(&self) -> io::Result<String> {
         // A laptop's name changes with the network, and a reload must not rename the node.
         static FIRST_NAME: LazyLock<CString> = LazyLock::new(tribune_os::machine::host_name);
         let name = FIRST_NAME.to_string_lossy().into_owned();
-        if name.is_empty() { Err(io::Error::other("the host has no name")) } else { Ok(name) }
+        if name.is_empty() {
+            Err(io::Error::other("the host has no name"))
+        } else {
+            Ok(name)
+        }
     }
 
     fn addresses(&self) -> Vec<InterfaceAddress> {
@@ -153,7 +163,10 @@ pub mod testing {
         }
 
         fn is_dir(&self, path: &Path) -> io::Result<bool> {
-            if self.files.contains_key(&path.to_string_lossy().into_owned()) {
+            if self
+                .files
+                .contains_key(&path.to_string_lossy().into_owned())
+            {
                 return Ok(false);
             }
             if self.list_dir(path)?.is_empty() {
@@ -164,9 +177,14 @@ pub mod testing {
 
         fn list_dir(&self, path: &Path) -> io::Result<Vec<OsString>> {
             let prefix = format!("{}/", path.to_string_lossy());
-            let names = self.files.keys().rev().filter_map(|name| name.strip_prefix(&prefix));
-            let mut names: Vec<OsString> =
-                names.map(|rest| rest.split('/').next().unwrap().into()).collect();
+            let names = self
+                .files
+                .keys()
+                .rev()
+                .filter_map(|name| name.strip_prefix(&prefix));
+            let mut names: Vec<OsString> = names
+                .map(|rest| rest.split('/').next().unwrap().into())
+                .collect();
             names.dedup();
             Ok(names)
         }
@@ -181,7 +199,10 @@ pub mod testing {
 
         /// A name in front of an address, as in `10.1.2.3.example`, has that address.
         fn resolve(&self, host: &str) -> Vec<IpAddr> {
-            host.strip_suffix(".example").and_then(|ip| ip.parse().ok()).into_iter().collect()
+            host.strip_suffix(".example")
+                .and_then(|ip| ip.parse().ok())
+                .into_iter()
+                .collect()
         }
     }
 }
@@ -196,7 +217,10 @@ mod tests {
     }
 
     #[test]
-    #[cfg_attr(tribune_portable, ignore = "needs /dev/fd, which Linux hides with its processes")]
+    #[cfg_attr(
+        tribune_portable,
+        ignore = "needs /dev/fd, which Linux hides with its processes"
+    )]
     fn a_pipe_that_the_process_has_open_is_a_file() {
         let (reader, _writer) = io::pipe().unwrap();
         let open = format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&reader));
@@ -210,7 +234,13 @@ mod tests {
         let [file, pipe, link, masked] =
             ["file", "pipe", "link", "masked"].map(|name| folder.join(name));
         fs::write(&file, "").unwrap();
-        assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+        assert!(
+            std::process::Command::new("mkfifo")
+                .arg(&pipe)
+                .status()
+                .unwrap()
+                .success()
+        );
         std::os::unix::fs::symlink(&file, &link).unwrap();
         std::os::unix::fs::symlink("/dev/null", &masked).unwrap();
         for (path, expected) in [
@@ -223,9 +253,15 @@ mod tests {
         ] {
             assert_eq!(Machine.is_file(path).unwrap(), expected, "{path:?}");
         }
-        let args = [format!("-config-dir={}", folder.display()), "-config-format=hcl".to_owned()];
+        let args = [
+            format!("-config-dir={}", folder.display()),
+            "-config-format=hcl".to_owned(),
+        ];
         let errors = crate::load(&crate::parse_agent_args(&args).unwrap(), &Machine).unwrap_err();
-        assert!(errors.to_string().contains("pipe is not a regular file"), "{errors}");
+        assert!(
+            errors.to_string().contains("pipe is not a regular file"),
+            "{errors}"
+        );
         fs::remove_dir_all(&folder).unwrap();
     }
 }

@@ -19,15 +19,22 @@ pub fn parse(text: &str) -> Result<Value, SyntaxError> {
     if text.trim_start().starts_with('{') {
         return json::parse(text);
     }
-    let mut parser = Parser { cursor: Cursor::new(text) };
+    let mut parser = Parser {
+        cursor: Cursor::new(text),
+    };
     let members = parser.members(0, true)?;
-    Ok(Value { position: Position::START, data: Data::Object(members) })
+    Ok(Value {
+        position: Position::START,
+        data: Data::Object(members),
+    })
 }
 
 /// The errors for a value without quotes show it, and these keys hold secrets.
 fn without_secret(keys: &[(String, Position)], error: SyntaxError) -> SyntaxError {
     let is_secret = |(key, _): &(String, _)| {
-        ["token", "tokens", "encrypt"].iter().any(|end| key.to_lowercase().ends_with(end))
+        ["token", "tokens", "encrypt"]
+            .iter()
+            .any(|end| key.to_lowercase().ends_with(end))
     };
     match error.shows_value && keys.iter().any(is_secret) {
         true => error.position.error("a secret needs double quotes"),
@@ -70,10 +77,14 @@ impl Parser<'_> {
             match self.cursor.peek() {
                 Some('=') if keys.len() == 1 => {
                     self.cursor.advance();
-                    break self.value(depth + 1).map_err(|error| without_secret(&keys, error))?;
+                    break self
+                        .value(depth + 1)
+                        .map_err(|error| without_secret(&keys, error))?;
                 }
                 Some('=') if keys.len() > 1 => {
-                    return Err(self.cursor.error("nested object expected: LBRACE got: ASSIGN"));
+                    return Err(self
+                        .cursor
+                        .error("nested object expected: LBRACE got: ASSIGN"));
                 }
                 Some('{') if !keys.is_empty() => {
                     self.cursor.advance();
@@ -94,7 +105,9 @@ impl Parser<'_> {
 
     fn key_error(&self, keys: &[(String, Position)]) -> SyntaxError {
         if keys.is_empty() {
-            return self.cursor.error(format!("expected: IDENT | STRING got: {}", self.found()));
+            return self
+                .cursor
+                .error(format!("expected: IDENT | STRING got: {}", self.found()));
         }
         let words: Vec<&str> = keys.iter().map(|(key, _)| key.as_str()).collect();
         let mut error = self.cursor.error(format!(
@@ -125,14 +138,21 @@ impl Parser<'_> {
             Some('-' | '0'..='9') => self.number()?,
             next => {
                 let is_word = next.is_some_and(is_word_start);
-                let found = if is_word { format!("IDENT {}", self.word()) } else { self.found() };
+                let found = if is_word {
+                    format!("IDENT {}", self.word())
+                } else {
+                    self.found()
+                };
                 match found.as_str() {
                     "IDENT true" => Data::Bool(true),
                     "IDENT false" => Data::Bool(false),
                     _ => {
                         let found = shortened(found, SHOWN_CHARS_MAX);
                         let error = position.error(format!("Unknown token: {position} {found}"));
-                        return Err(SyntaxError { shows_value: is_word, ..error });
+                        return Err(SyntaxError {
+                            shows_value: is_word,
+                            ..error
+                        });
                     }
                 }
             }
@@ -164,7 +184,9 @@ impl Parser<'_> {
 
     /// The next character as errors show it.
     fn found(&self) -> String {
-        self.cursor.peek().map_or("EOF".to_owned(), |c| c.escape_debug().collect())
+        self.cursor
+            .peek()
+            .map_or("EOF".to_owned(), |c| c.escape_debug().collect())
     }
 
     fn word(&mut self) -> String {
@@ -245,7 +267,11 @@ impl Parser<'_> {
             let line = self.cursor.take_while(|c| c != '\n');
             if line.trim() == anchor {
                 // The line end stays: it separates this attribute from the next one.
-                let shared = if indented { shared_indentation(&lines, line) } else { 0 };
+                let shared = if indented {
+                    shared_indentation(&lines, line)
+                } else {
+                    0
+                };
                 let rest = |line: &&str| format!("{}\n", line.get(shared..).unwrap_or(""));
                 return Ok(lines.iter().map(rest).collect());
             }
@@ -258,11 +284,16 @@ impl Parser<'_> {
 
     fn number(&mut self) -> Result<Data, SyntaxError> {
         let position = self.cursor.position();
-        let mut text = self.cursor.take_while(|c| is_word_part(c) || c == '+').to_owned();
+        let mut text = self
+            .cursor
+            .take_while(|c| is_word_part(c) || c == '+')
+            .to_owned();
         let digits = text.strip_prefix('-').unwrap_or(&text).to_ascii_lowercase();
         let sign = if text.starts_with('-') { "-" } else { "" };
         let based = |digits: &str, radix| {
-            i64::from_str_radix(&format!("{sign}{digits}"), radix).ok().map(Data::Int)
+            i64::from_str_radix(&format!("{sign}{digits}"), radix)
+                .ok()
+                .map(Data::Int)
         };
         let all_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
         let number = match digits.strip_prefix("0x") {
@@ -279,7 +310,11 @@ impl Parser<'_> {
             None => None,
         };
         let message = || format!("illegal number {:?}", shortened(text, SHOWN_CHARS_MAX));
-        number.ok_or_else(|| SyntaxError { position, message: message(), shows_value: true })
+        number.ok_or_else(|| SyntaxError {
+            position,
+            message: message(),
+            shows_value: true,
+        })
     }
 
     fn skip_blanks(&mut self) -> Result<(), SyntaxError> {
@@ -291,7 +326,9 @@ impl Parser<'_> {
                 let start = self.cursor.position();
                 self.cursor.eat("/*");
                 while !self.cursor.eat("*/") {
-                    self.cursor.advance().ok_or_else(|| start.error("comment not terminated"))?;
+                    self.cursor
+                        .advance()
+                        .ok_or_else(|| start.error("comment not terminated"))?;
                 }
             } else {
                 return Ok(());
@@ -305,11 +342,19 @@ fn nest(mut keys: Vec<(String, Position)>, mut value: Value) -> Member {
     while keys.len() > 1
         && let Some((key, position)) = keys.pop()
     {
-        let data = Data::Object(vec![Member { key, position, value }]);
+        let data = Data::Object(vec![Member {
+            key,
+            position,
+            value,
+        }]);
         value = Value { position, data };
     }
     let (key, position) = keys.pop().unwrap_or((String::new(), value.position));
-    Member { key, position, value }
+    Member {
+        key,
+        position,
+        value,
+    }
 }
 
 fn shared_indentation(lines: &[&str], closing: &str) -> usize {
@@ -318,7 +363,12 @@ fn shared_indentation(lines: &[&str], closing: &str) -> usize {
         .filter(|line| !line.trim().is_empty())
         .chain([&closing])
         .map(|line| line.len() - line.trim_start_matches([' ', '\t']).len())
-        .chain(lines.iter().filter(|line| line.trim().is_empty()).map(|line| line.len()))
+        .chain(
+            lines
+                .iter()
+                .filter(|line| line.trim().is_empty())
+                .map(|line| line.len()),
+        )
         .min()
         .unwrap_or(0)
 }

@@ -7,7 +7,11 @@ use crate::value::testing::without_positions;
 
 fn check(hcl: &str, json: &str) {
     let tree = parse(hcl).unwrap_or_else(|error| panic!("{hcl}: {error:?}"));
-    assert_eq!(without_positions(&tree), without_positions(&json::parse(json).unwrap()), "{hcl}");
+    assert_eq!(
+        without_positions(&tree),
+        without_positions(&json::parse(json).unwrap()),
+        "{hcl}"
+    );
 }
 
 #[test]
@@ -21,12 +25,30 @@ fn documents_equal_the_same_documents_in_json() {
         ("a \"x\" \"y\" { b = 1 }", r#"{"a":{"x":{"y":{"b":1}}}}"#),
         ("a = [1, \"two\", { c = 3 },]", r#"{"a":[1,"two",{"c":3}]}"#),
         ("a = []\n", r#"{"a":[]}"#),
-        ("# one\na = 1 // two\n/* three\n */ b = 2", r#"{"a":1,"b":2}"#),
-        ("a = 0x1F b = 017 c = 1.5 d = 1e3 e = -0", r#"{"a":31,"b":15,"c":1.5,"d":1e3,"e":0}"#),
-        (r#"a = "q\"\n\t\\ \u00e9 \x41 \101""#, r#"{"a":"q\"\n\t\\ é A A"}"#),
-        (r#"a = "${ f("x\n") } {y}""#, r#"{"a":"${ f(\"x\\n\") } {y}"}"#),
-        ("a = <<EOF\n  one\n\n two\nEOF\nb = 1", r#"{"a":"  one\n\n two\n","b":1}"#),
-        ("a = <<-EOF\n    one\n      two\n    EOF\n", r#"{"a":"one\n  two\n"}"#),
+        (
+            "# one\na = 1 // two\n/* three\n */ b = 2",
+            r#"{"a":1,"b":2}"#,
+        ),
+        (
+            "a = 0x1F b = 017 c = 1.5 d = 1e3 e = -0",
+            r#"{"a":31,"b":15,"c":1.5,"d":1e3,"e":0}"#,
+        ),
+        (
+            r#"a = "q\"\n\t\\ \u00e9 \x41 \101""#,
+            r#"{"a":"q\"\n\t\\ é A A"}"#,
+        ),
+        (
+            r#"a = "${ f("x\n") } {y}""#,
+            r#"{"a":"${ f(\"x\\n\") } {y}"}"#,
+        ),
+        (
+            "a = <<EOF\n  one\n\n two\nEOF\nb = 1",
+            r#"{"a":"  one\n\n two\n","b":1}"#,
+        ),
+        (
+            "a = <<-EOF\n    one\n      two\n    EOF\n",
+            r#"{"a":"one\n  two\n"}"#,
+        ),
         ("a = <<-EOF\n  one\n    EOF\n", r#"{"a":"one\n"}"#),
         ("a = <<-EOF\n b\n\u{a0}\n EOF\n", r#"{"a":"b\n\n"}"#),
         ("dotted.key-1_x = 1", r#"{"dotted.key-1_x":1}"#),
@@ -66,7 +88,10 @@ fn positions(value: &Value, path: &str) -> Vec<String> {
                 let dot = if path.is_empty() { "" } else { "." };
                 let path = format!("{path}{dot}{}", m.key);
                 let line = format!("{path} key {} value {}", m.position, m.value.position);
-                [line].into_iter().chain(positions(&m.value, &path)).collect::<Vec<_>>()
+                [line]
+                    .into_iter()
+                    .chain(positions(&m.value, &path))
+                    .collect::<Vec<_>>()
             })
             .collect(),
         Data::List(items) => items
@@ -94,9 +119,18 @@ fn errors_have_a_position() {
         ("a = 0xg", "1:5 illegal number \"0xg\""),
         ("a = 0x-1", "1:5 illegal number \"0x-1\""),
         ("a {", "1:4 object expected closing RBRACE got: EOF"),
-        ("a = [1 2]", "1:8 error parsing list, expected comma or list end, got: 2"),
-        ("a = [1,", "1:8 error parsing list, expected comma or list end, got: EOF"),
-        ("a \"b\" = 1", "1:7 nested object expected: LBRACE got: ASSIGN"),
+        (
+            "a = [1 2]",
+            "1:8 error parsing list, expected comma or list end, got: 2",
+        ),
+        (
+            "a = [1,",
+            "1:8 error parsing list, expected comma or list end, got: EOF",
+        ),
+        (
+            "a \"b\" = 1",
+            "1:7 nested object expected: LBRACE got: ASSIGN",
+        ),
         ("= 1", "1:1 expected: IDENT | STRING got: ="),
         ("a = 1 }", "1:7 expected: IDENT | STRING got: }"),
         ("a = \"\\q\"", "1:7 illegal char escape"),
@@ -107,13 +141,21 @@ fn errors_have_a_position() {
     ];
     for (text, complaint) in cases {
         let error = parse(text).unwrap_err();
-        assert_eq!(format!("{} {}", error.position, error.message), complaint, "{text}");
+        assert_eq!(
+            format!("{} {}", error.position, error.message),
+            complaint,
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn nesting_has_a_limit() {
-    for deep in ["a {".repeat(100_000), "a ".repeat(100_000), "a=[".repeat(100_000)] {
+    for deep in [
+        "a {".repeat(100_000),
+        "a ".repeat(100_000),
+        "a=[".repeat(100_000),
+    ] {
         assert!(parse(&deep).is_err());
     }
     assert!(parse(&format!("a={}", "[".repeat(100_000))).is_err());
@@ -140,7 +182,10 @@ fn documents() -> impl Strategy<Value = serde_json::Value> {
 fn to_hcl(value: &serde_json::Value) -> String {
     match value {
         serde_json::Value::Array(items) => {
-            format!("[{}]", items.iter().map(to_hcl).collect::<Vec<_>>().join(", "))
+            format!(
+                "[{}]",
+                items.iter().map(to_hcl).collect::<Vec<_>>().join(", ")
+            )
         }
         serde_json::Value::Object(map) => format!("{{ {} }}", members_to_hcl(map)),
         plain => plain.to_string().replace('$', "\\u0024"),
@@ -149,7 +194,9 @@ fn to_hcl(value: &serde_json::Value) -> String {
 
 fn members_to_hcl(map: &serde_json::Map<String, serde_json::Value>) -> String {
     let quoted = |key: &str| to_hcl(&serde_json::Value::from(key));
-    map.iter().map(|(k, v)| format!("{} = {}\n", quoted(k), to_hcl(v))).collect()
+    map.iter()
+        .map(|(k, v)| format!("{} = {}\n", quoted(k), to_hcl(v)))
+        .collect()
 }
 
 proptest! {

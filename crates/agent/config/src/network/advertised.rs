@@ -26,9 +26,9 @@ pub(super) fn by_family(
             let found = Reader::new(reader.settings, host, &mut Findings::default()).one(&key);
             let found = found.filter(fits);
             if found.is_none() {
-                reader
-                    .findings
-                    .warn(format!("{key} is ignored: it is not one address of its family"));
+                reader.findings.warn(format!(
+                    "{key} is ignored: it is not one address of its family"
+                ));
             }
             found
         };
@@ -52,9 +52,17 @@ pub(super) fn closed(
 ) -> Vec<String> {
     let own = Vec::from_iter(interfaces.iter().map(|interface| interface.address));
     let server = Some(network.server).filter(|_| is_server);
-    let mut advertised = vec![("advertise_addr", network.advertise, [network.serf_lan, server])];
+    let mut advertised = vec![(
+        "advertise_addr",
+        network.advertise,
+        [network.serf_lan, server],
+    )];
     if is_server && network.serf_wan.is_some() && network.advertise_wan != network.advertise {
-        advertised.push(("advertise_addr_wan", network.advertise_wan, [network.serf_wan, server]));
+        advertised.push((
+            "advertise_addr_wan",
+            network.advertise_wan,
+            [network.serf_wan, server],
+        ));
     }
     let warning = |(key, address, listeners): (&str, IpAddr, [Option<SocketAddr>; 2])| {
         let mut listeners = listeners.into_iter().flatten();
@@ -63,7 +71,9 @@ pub(super) fn closed(
             true => "this machine has no IPv6 address".to_owned(),
             false => format!("the agent listens at {listener} only. Set bind_addr to 0.0.0.0"),
         };
-        Some(format!("{key} is {address}, where other agents will find no open port: {remedy}"))
+        Some(format!(
+            "{key} is {address}, where other agents will find no open port: {remedy}"
+        ))
     };
     advertised.into_iter().filter_map(warning).collect()
 }

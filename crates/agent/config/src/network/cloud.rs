@@ -39,8 +39,10 @@ const PROVIDERS: [(&str, Provider, &str); 4] = [
 ];
 
 /// The values of two keys of AWS. As in Consul, any other value stands for the first.
-const AWS_CHOICES: [(&str, &[&str]); 2] =
-    [("addr_type", &["private_v4", "public_v4", "public_v6"]), ("service", &["ec2", "ecs"])];
+const AWS_CHOICES: [(&str, &[&str]); 2] = [
+    ("addr_type", &["private_v4", "public_v4", "public_v6"]),
+    ("service", &["ec2", "ecs"]),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Provider {
@@ -86,15 +88,25 @@ impl CloudJoin {
     /// If the entry is malformed or incomplete, or names another provider.
     pub fn parse(entry: &str) -> Result<CloudJoin, CloudJoinError> {
         let values = pairs(entry)?;
-        let name = values.get("provider").ok_or(CloudJoinError::Missing("a provider"))?;
+        let name = values
+            .get("provider")
+            .ok_or(CloudJoinError::Missing("a provider"))?;
         let unsupported = || {
             CloudJoinError::Unsupported(
-                name.chars().take_while(char::is_ascii_alphanumeric).collect(),
+                name.chars()
+                    .take_while(char::is_ascii_alphanumeric)
+                    .collect(),
             )
         };
-        let (_, provider, keys) =
-            PROVIDERS.into_iter().find(|it| it.0 == name).ok_or_else(unsupported)?;
-        let join = CloudJoin { provider, keys, values };
+        let (_, provider, keys) = PROVIDERS
+            .into_iter()
+            .find(|it| it.0 == name)
+            .ok_or_else(unsupported)?;
+        let join = CloudJoin {
+            provider,
+            keys,
+            values,
+        };
         join.check()?;
         Ok(join)
     }
@@ -110,7 +122,10 @@ impl CloudJoin {
 
     /// None if it is missing or empty.
     pub fn value(&self, key: &str) -> Option<&str> {
-        self.values.get(key).map(String::as_str).filter(|it| !it.is_empty())
+        self.values
+            .get(key)
+            .map(String::as_str)
+            .filter(|it| !it.is_empty())
     }
 
     pub fn is_true(&self, key: &str) -> bool {
@@ -142,15 +157,25 @@ impl CloudJoin {
             _ => &[],
         };
         for key in unused.iter().filter(|key| has(key)) {
-            let group = unused.iter().take(2).copied().collect::<Vec<_>>().join(" and ");
-            warnings.push(format!("ignores {key}, because it does not have both {group}"));
+            let group = unused
+                .iter()
+                .take(2)
+                .copied()
+                .collect::<Vec<_>>()
+                .join(" and ");
+            warnings.push(format!(
+                "ignores {key}, because it does not have both {group}"
+            ));
         }
         if self.provider == Provider::Aws {
             if !self.values.contains_key("tag_value") {
                 warnings.push("has no tag_value, so it finds only tags with an empty value".into());
             }
             for (key, choices) in AWS_CHOICES {
-                if self.value(key).is_some_and(|value| !choices.contains(&value)) {
+                if self
+                    .value(key)
+                    .is_some_and(|value| !choices.contains(&value))
+                {
                     warnings.push(format!("uses the default {key}: choose one of {choices:?}"));
                 }
             }
@@ -164,11 +189,17 @@ impl CloudJoin {
 
     fn unknown_keys(&self) -> impl Iterator<Item = &str> {
         let is_known = |key: &str| {
-            key == "provider" || self.keys.split(' ').any(|it| it.trim_start_matches('!') == key)
+            key == "provider"
+                || self
+                    .keys
+                    .split(' ')
+                    .any(|it| it.trim_start_matches('!') == key)
         };
         // A secret without its key may end with `=`.
-        let is_word =
-            |key: &str| key.bytes().all(|it| it.is_ascii_lowercase() || b"_-".contains(&it));
+        let is_word = |key: &str| {
+            key.bytes()
+                .all(|it| it.is_ascii_lowercase() || b"_-".contains(&it))
+        };
         self.values
             .keys()
             .filter(move |key| !is_known(key))
@@ -178,7 +209,11 @@ impl CloudJoin {
     fn check(&self) -> Result<(), CloudJoinError> {
         // It would be shown as a part of that value.
         for key in self.keys.split(' ').filter_map(|it| it.strip_prefix('!')) {
-            if self.values.values().any(|value| value.contains(&format!("{key}="))) {
+            if self
+                .values
+                .values()
+                .any(|value| value.contains(&format!("{key}=")))
+            {
                 return Err(CloudJoinError::Missing("spaces between its keys"));
             }
         }
@@ -191,9 +226,10 @@ impl CloudJoin {
             Provider::Gce if !has_label && (has(&["label_key"]) || has(&["label_value"])) => {
                 (false, "both label_key and label_value, or neither")
             }
-            Provider::Gce => {
-                (has(&["tag_value"]) || has_label, "tag_value, or label_key and label_value")
-            }
+            Provider::Gce => (
+                has(&["tag_value"]) || has_label,
+                "tag_value, or label_key and label_value",
+            ),
             Provider::Azure => (
                 if has(&["resource_group", "vm_scale_set"]) {
                     !has(&["tag_name", "tag_value"])
@@ -205,21 +241,34 @@ impl CloudJoin {
             Provider::Kubernetes => (true, ""),
         };
         if self.provider == Provider::Kubernetes
-            && self.value("host_network").is_some_and(|value| parse_bool(value).is_none())
+            && self
+                .value("host_network")
+                .is_some_and(|value| parse_bool(value).is_none())
         {
             return Err(CloudJoinError::Choice("host_network", &["true", "false"]));
         }
         self.zone_pattern()?;
-        if self.value("page_size").is_some_and(|it| !matches!(it.parse(), Ok(5..=1000_u16))) {
+        if self
+            .value("page_size")
+            .is_some_and(|it| !matches!(it.parse(), Ok(5..=1000_u16)))
+        {
             return Err(CloudJoinError::PageSize);
         }
-        if is_complete { Ok(()) } else { Err(CloudJoinError::Missing(needed)) }
+        if is_complete {
+            Ok(())
+        } else {
+            Err(CloudJoinError::Missing(needed))
+        }
     }
 }
 
 impl fmt::Display for CloudJoin {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "provider={}", self.value("provider").unwrap_or_default())?;
+        write!(
+            out,
+            "provider={}",
+            self.value("provider").unwrap_or_default()
+        )?;
         let needs_quotes = |symbol: char| symbol.is_whitespace() || symbol == '=';
         for marked in self.keys.split(' ') {
             let key = marked.trim_start_matches('!');
@@ -240,10 +289,17 @@ fn pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> {
         let number = all.len() + 1;
         let (key, after) = word(rest, true).ok_or(CloudJoinError::OpenQuote(number))?;
         let is_spaced = !after.starts_with('=');
-        let after = after.trim_start().strip_prefix('=').filter(|_| !key.is_empty());
+        let after = after
+            .trim_start()
+            .strip_prefix('=')
+            .filter(|_| !key.is_empty());
         let after = after.ok_or(CloudJoinError::NotAPair(number))?;
         // In `a= b`, the value is `b`. In `a= b=c`, it is empty.
-        let start = if is_spaced || !starts_with_key(after) { after.trim_start() } else { after };
+        let start = if is_spaced || !starts_with_key(after) {
+            after.trim_start()
+        } else {
+            after
+        };
         let (value, after) = word(start, false).ok_or(CloudJoinError::OpenQuote(number))?;
         if all.insert(key, value).is_some() {
             return Err(CloudJoinError::Repeated(number));
@@ -288,14 +344,26 @@ mod tests {
     #[test]
     fn mistakes_are_named_without_the_secret() {
         for (entry, expected) in [
-            ("provider=digitalocean api_token=S3CRET", "provider=digitalocean is not supported"),
-            ("provider=aws secret_access_key=a S3CRET", "word 3 is not KEY=VALUE"),
-            ("provider=aws secret_access_key=\"S3CRET", "the quotes of word 2"),
+            (
+                "provider=digitalocean api_token=S3CRET",
+                "provider=digitalocean is not supported",
+            ),
+            (
+                "provider=aws secret_access_key=a S3CRET",
+                "word 3 is not KEY=VALUE",
+            ),
+            (
+                "provider=aws secret_access_key=\"S3CRET",
+                "the quotes of word 2",
+            ),
             ("provider=aws tag_value=a", "it needs tag_key and tag_value"),
             ("provider=k8s host_network=S3CRET", "host_network must be"),
         ] {
             let error = CloudJoin::parse(entry).err().unwrap().to_string();
-            assert!(error.starts_with(expected) && !error.contains("S3CRET"), "{error}");
+            assert!(
+                error.starts_with(expected) && !error.contains("S3CRET"),
+                "{error}"
+            );
         }
     }
 
@@ -315,7 +383,10 @@ mod tests {
             ("tag_value= region = r", None),
         ] {
             let join = CloudJoin::parse(&format!("provider=aws tag_key= role {keys}")).unwrap();
-            assert_eq!([join.value("tag_key"), join.value("tag_value")], [Some("role"), expected]);
+            assert_eq!(
+                [join.value("tag_key"), join.value("tag_value")],
+                [Some("role"), expected]
+            );
             assert_eq!(join.warnings(), [""; 0], "{keys}");
         }
         for (value, expected) in [("True", true), ("1", true), ("F", false), ("\"\"", false)] {
@@ -328,14 +399,34 @@ mod tests {
     fn a_mistake_that_consul_accepts_is_a_warning() {
         for (entry, expected) in [
             ("aws tag_key=a", "has no tag_value"),
-            ("aws tag_key=a tag_value=b addr_type=public", "uses the default addr_type"),
-            ("aws tag_key=a tag_value=b service=eks", "uses the default service"),
-            ("aws tag_key=a tag_value=b secret_access_key=S3CRET", "ignores secret_access_key"),
-            ("azure tag_name=a tag_value=\"\" resource_group=g", "ignores resource_group"),
-            ("azure tag_name=a resource_group=g vm_scale_set=s", "ignores tag_name"),
+            (
+                "aws tag_key=a tag_value=b addr_type=public",
+                "uses the default addr_type",
+            ),
+            (
+                "aws tag_key=a tag_value=b service=eks",
+                "uses the default service",
+            ),
+            (
+                "aws tag_key=a tag_value=b secret_access_key=S3CRET",
+                "ignores secret_access_key",
+            ),
+            (
+                "azure tag_name=a tag_value=\"\" resource_group=g",
+                "ignores resource_group",
+            ),
+            (
+                "azure tag_name=a resource_group=g vm_scale_set=s",
+                "ignores tag_name",
+            ),
         ] {
-            let warnings = CloudJoin::parse(&format!("provider={entry}")).unwrap().warnings();
-            assert!(warnings.len() == 1 && warnings[0].starts_with(expected), "{warnings:?}");
+            let warnings = CloudJoin::parse(&format!("provider={entry}"))
+                .unwrap()
+                .warnings();
+            assert!(
+                warnings.len() == 1 && warnings[0].starts_with(expected),
+                "{warnings:?}"
+            );
         }
     }
 

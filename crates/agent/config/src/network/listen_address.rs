@@ -47,7 +47,10 @@ pub struct PortClaim {
 
 impl PortClaim {
     pub fn of_agent(address: SocketAddr) -> PortClaim {
-        PortClaim { address, has_both_families: true }
+        PortClaim {
+            address,
+            has_both_families: true,
+        }
     }
 
     pub fn collides_with(self, other: PortClaim) -> bool {

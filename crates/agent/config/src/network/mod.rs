@@ -68,12 +68,17 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
     let mut reader = Reader::new(settings, host, findings);
     let bind = reader.bind().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let client = reader.words("client_addr");
-    let client: Vec<IpAddr> =
-        client.iter().filter_map(|word| reader.ip("client_addr", word)).collect();
+    let client: Vec<IpAddr> = client
+        .iter()
+        .filter_map(|word| reader.ip("client_addr", word))
+        .collect();
     let advertise = match reader.advertised("advertise_addr", "Advertise", bind) {
         None if bind.is_unspecified() => {
             let (chosen, warning) = detected(bind, &reader.addresses);
-            reader.findings.warnings.extend(warning.filter(|_| host.is_local));
+            reader
+                .findings
+                .warnings
+                .extend(warning.filter(|_| host.is_local));
             chosen
         }
         given => given.unwrap_or(bind),
@@ -84,8 +89,13 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
     let recursors = reader.recursors(&dns);
     let http = reader.listeners("http", &client);
     let https = reader.listeners("https", &client);
-    if https.iter().any(|address| matches!(address, ListenAddress::Unix(_))) {
-        reader.findings.rule("unix sockets do not support TLS: use addresses.http");
+    if https
+        .iter()
+        .any(|address| matches!(address, ListenAddress::Unix(_)))
+    {
+        reader
+            .findings
+            .rule("unix sockets do not support TLS: use addresses.http");
     }
     let grpc = reader.listeners("grpc", &client);
     let grpc_tls = reader.listeners("grpc_tls", &client);
@@ -104,8 +114,12 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
         grpc,
         grpc_tls,
         server: SocketAddr::new(bind, reader.server_port()),
-        serf_lan: reader.port("ports.serf_lan").map(|port| SocketAddr::new(serf_lan_ip, port)),
-        serf_wan: reader.port("ports.serf_wan").map(|port| SocketAddr::new(serf_wan_ip, port)),
+        serf_lan: reader
+            .port("ports.serf_lan")
+            .map(|port| SocketAddr::new(serf_lan_ip, port)),
+        serf_wan: reader
+            .port("ports.serf_wan")
+            .map(|port| SocketAddr::new(serf_wan_ip, port)),
         sidecar_ports: reader.range("ports.sidecar_min_port", "ports.sidecar_max_port"),
         expose_ports: reader.range("ports.expose_min_port", "ports.expose_max_port"),
         unix_sockets: reader.unix_sockets(),
@@ -119,7 +133,10 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
         refuse_shared(&network, settings.get("server"), findings);
     }
     match host.running {
-        Some(running) => NetworkConfig { recursors: network.recursors, ..running.clone() },
+        Some(running) => NetworkConfig {
+            recursors: network.recursors,
+            ..running.clone()
+        },
         None => network,
     }
 }
@@ -149,7 +166,13 @@ impl<'a> Reader<'a> {
     fn new(settings: &'a Settings, host: Host, findings: &'a mut Findings) -> Reader<'a> {
         let addresses = host.environment.addresses();
         let is_start = host.is_local && host.running.is_none();
-        Reader { settings, addresses, findings, is_start, lacks_address: false }
+        Reader {
+            settings,
+            addresses,
+            findings,
+            is_start,
+            lacks_address: false,
+        }
     }
 
     /// Reports a template that finds no address. The interface may have one at the next start, or
@@ -180,8 +203,10 @@ impl<'a> Reader<'a> {
 
     /// None if the template is not valid.
     fn found(&mut self, key: &str, text: &str) -> Option<Vec<String>> {
-        let Expanded { text: expanded, lacks_word } = match templates::expand(text, &self.addresses)
-        {
+        let Expanded {
+            text: expanded,
+            lacks_word,
+        } = match templates::expand(text, &self.addresses) {
             Ok(expanded) => expanded,
             Err(reason) => {
                 let reason = format!("{key}: cannot use the template {text:?}: {reason}");
@@ -192,7 +217,8 @@ impl<'a> Reader<'a> {
         let words: Vec<String> = expanded.split_whitespace().map(str::to_owned).collect();
         if lacks_word && !words.is_empty() {
             let what = format!("{key}: a part of");
-            self.findings.warn(templates::finds_nothing(&what, text, &self.addresses));
+            self.findings
+                .warn(templates::finds_nothing(&what, text, &self.addresses));
         }
         Some(words)
     }
@@ -220,7 +246,9 @@ impl<'a> Reader<'a> {
                 }
                 continue;
             }
-            let Some(found) = self.found(key, text) else { return Vec::new() };
+            let Some(found) = self.found(key, text) else {
+                return Vec::new();
+            };
             if found.is_empty() {
                 empty.push(self.finds_nothing(key, text));
             }
@@ -238,16 +266,21 @@ impl<'a> Reader<'a> {
         let text: String = self.settings.get("bind_addr");
         if text.trim().is_empty() {
             let advice = "set an address of this machine, or 0.0.0.0 for all of them";
-            self.findings.rule(format!("bind_addr cannot be empty: {advice}"));
+            self.findings
+                .rule(format!("bind_addr cannot be empty: {advice}"));
         }
         self.one("bind_addr")
     }
 
     fn ip(&mut self, key: &str, word: &str) -> Option<IpAddr> {
-        let bare = word.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(word);
+        let bare = word
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'))
+            .unwrap_or(word);
         let address = bare.parse().ok();
         if address.is_none() {
-            self.findings.value(format!("{key}: invalid ip address: {word}"));
+            self.findings
+                .value(format!("{key}: invalid ip address: {word}"));
         }
         address
     }
@@ -259,7 +292,8 @@ impl<'a> Reader<'a> {
             [word] => self.ip(key, word),
             several => {
                 let several = several.join(" ");
-                self.findings.value(format!("{key}: multiple addresses found: {several}"));
+                self.findings
+                    .value(format!("{key}: multiple addresses found: {several}"));
                 None
             }
         }
@@ -268,9 +302,12 @@ impl<'a> Reader<'a> {
     /// The address under a key, or under its variant for the family of another address.
     fn advertised(&mut self, key: &str, name: &str, family_of: IpAddr) -> Option<IpAddr> {
         let family = if family_of.is_ipv6() { "ipv6" } else { "ipv4" };
-        let address = self.one(key).or_else(|| self.one(&format!("{key}_{family}")));
+        let address = self
+            .one(key)
+            .or_else(|| self.one(&format!("{key}_{family}")));
         if address.is_some_and(|address| address.is_unspecified()) {
-            self.findings.rule(format!("{name} address cannot be 0.0.0.0, :: or [::]"));
+            self.findings
+                .rule(format!("{name} address cannot be 0.0.0.0, :: or [::]"));
         }
         address
     }
@@ -282,7 +319,11 @@ impl<'a> Reader<'a> {
         let words = self.words(&key);
         if words.is_empty() {
             let tcp = |port| client.iter().map(move |ip| SocketAddr::new(*ip, port));
-            return port.into_iter().flat_map(tcp).map(ListenAddress::Tcp).collect();
+            return port
+                .into_iter()
+                .flat_map(tcp)
+                .map(ListenAddress::Tcp)
+                .collect();
         }
         let mut listeners = Vec::new();
         for word in &words {
@@ -319,8 +360,12 @@ impl<'a> Reader<'a> {
         let recursors: Vec<SocketAddr> = parsed.collect();
         for recursor in &recursors {
             if recursor.ip().is_unspecified() {
-                self.findings.rule("DNS recursor address cannot be 0.0.0.0, :: or [::]");
-            } else if listeners.iter().any(|listener| self.reaches(*recursor, *listener)) {
+                self.findings
+                    .rule("DNS recursor address cannot be 0.0.0.0, :: or [::]");
+            } else if listeners
+                .iter()
+                .any(|listener| self.reaches(*recursor, *listener))
+            {
                 self.findings.rule(format!(
                     "recursors: {recursor} is the address of this agent: set another \
                      DNS server"
@@ -350,7 +395,8 @@ impl<'a> Reader<'a> {
         }
         let port = u16::try_from(number).ok();
         if port.is_none() {
-            self.findings.value(format!("{key}: invalid port: {number}"));
+            self.findings
+                .value(format!("{key}: invalid port: {number}"));
         }
         port
     }
@@ -358,7 +404,8 @@ impl<'a> Reader<'a> {
     /// This port cannot be disabled.
     fn server_port(&mut self) -> u16 {
         if matches!(self.settings.get("ports.server"), -1_i64 | 0) {
-            self.findings.rule("ports.server must be a valid port from 1 to 65535");
+            self.findings
+                .rule("ports.server must be a valid port from 1 to 65535");
         }
         self.port("ports.server").unwrap_or_default()
     }
@@ -378,13 +425,20 @@ impl<'a> Reader<'a> {
 
     fn unix_sockets(&mut self) -> UnixSockets {
         let mode: String = self.settings.get("unix_sockets.mode");
-        let bits = u32::from_str_radix(&mode, 8).ok().filter(|bits| *bits <= 0o7777);
+        let bits = u32::from_str_radix(&mode, 8)
+            .ok()
+            .filter(|bits| *bits <= 0o7777);
         if bits.is_none() && !mode.is_empty() {
-            self.findings.value(format!("unix_sockets.mode: invalid mode: {mode}"));
+            self.findings
+                .value(format!("unix_sockets.mode: invalid mode: {mode}"));
         }
         let text = |key| Some(self.settings.get(key)).filter(|text: &String| !text.is_empty());
         let [user, group] = ["unix_sockets.user", "unix_sockets.group"].map(text);
-        UnixSockets { user, group, mode: bits }
+        UnixSockets {
+            user,
+            group,
+            mode: bits,
+        }
     }
 }
 
@@ -408,7 +462,12 @@ fn detected(bind: IpAddr, addresses: &[InterfaceAddress]) -> (IpAddr, Option<Str
         .filter(|address| address.is_ipv4() == bind.is_ipv4() && is_global(*address));
     let (wanted, others): (Vec<IpAddr>, Vec<IpAddr>) =
         reachable.partition(|address| is_private(*address) == bind.is_ipv4());
-    let chosen = wanted.iter().chain(&others).next().copied().unwrap_or(loopback);
+    let chosen = wanted
+        .iter()
+        .chain(&others)
+        .next()
+        .copied()
+        .unwrap_or(loopback);
     let reason = match wanted.as_slice() {
         [_] => return (chosen, None),
         [] => format!("no {kind} address found"),
@@ -418,7 +477,10 @@ fn detected(bind: IpAddr, addresses: &[InterfaceAddress]) -> (IpAddr, Option<Str
         }
     };
     let other = "set advertise_addr to change it";
-    (chosen, Some(format!("{reason}; the agent advertises {chosen}, {other}")))
+    (
+        chosen,
+        Some(format!("{reason}; the agent advertises {chosen}, {other}")),
+    )
 }
 
 /// True for an address that is not routed on the internet: RFC 1918, carrier-grade NAT, unique
@@ -453,13 +515,28 @@ fn refuse_shared(network: &NetworkConfig, server: bool, findings: &mut Findings)
     }
     if server {
         claims.push(("RPC", tcp(&network.server)));
-        claims.extend(network.serf_wan.iter().map(|address| ("Serf WAN", tcp(address))));
+        claims.extend(
+            network
+                .serf_wan
+                .iter()
+                .map(|address| ("Serf WAN", tcp(address))),
+        );
     }
-    claims.extend(network.serf_lan.iter().map(|address| ("Serf LAN", tcp(address))));
+    claims.extend(
+        network
+            .serf_lan
+            .iter()
+            .map(|address| ("Serf LAN", tcp(address))),
+    );
     for (at, (name, address)) in claims.iter().enumerate() {
-        let earlier = claims.iter().take(at).find(|(_, other)| address.collides_with(other));
+        let earlier = claims
+            .iter()
+            .take(at)
+            .find(|(_, other)| address.collides_with(other));
         if let Some((holder, _)) = earlier {
-            findings.rule(format!("{name} address {address} already configured for {holder}"));
+            findings.rule(format!(
+                "{name} address {address} already configured for {holder}"
+            ));
         }
     }
 }

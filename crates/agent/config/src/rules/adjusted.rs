@@ -18,8 +18,10 @@ pub(crate) fn warn(config: &RuntimeConfig, findings: &mut Findings) {
         ));
     }
     let grpc = &config.grpc;
-    for (name, time) in [("interval", grpc.keepalive_interval), ("timeout", grpc.keepalive_timeout)]
-    {
+    for (name, time) in [
+        ("interval", grpc.keepalive_interval),
+        ("timeout", grpc.keepalive_timeout),
+    ] {
         if time < KEEPALIVE_TIME_MIN {
             findings.warn(format!(
                 "performance.grpc_keepalive_{name} is {time:?}, but the agent uses \

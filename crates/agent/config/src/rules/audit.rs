@@ -36,15 +36,24 @@ pub fn read(settings: &Settings, findings: &mut Findings) -> AuditConfig {
         return AuditConfig::default();
     }
     let blocks: Vec<Json> = settings.get("audit.sink");
-    let mut named: Vec<_> = blocks.iter().filter_map(Json::as_object).flatten().collect();
+    let mut named: Vec<_> = blocks
+        .iter()
+        .filter_map(Json::as_object)
+        .flatten()
+        .collect();
     let default = (&"default".to_owned(), &Json::Object(Map::new()));
     if named.is_empty() {
         named.push(default);
     }
-    let data_dir = settings.get::<Option<PathBuf>>("data_dir").filter(|_| !settings.is_dev());
+    let data_dir = settings
+        .get::<Option<PathBuf>>("data_dir")
+        .filter(|_| !settings.is_dev());
     let mut sinks: Vec<AuditSink> = Vec::new();
     for (name, keys) in named {
-        match sink(keys, data_dir.as_ref().map(|dir| dir.join("audit/audit.json"))) {
+        match sink(
+            keys,
+            data_dir.as_ref().map(|dir| dir.join("audit/audit.json")),
+        ) {
             Ok(sink) if sinks.iter().any(|other| other.path == sink.path) => {
                 findings.rule(format!("audit.sink {name:?}: another sink has its path"));
             }
@@ -54,7 +63,10 @@ pub fn read(settings: &Settings, findings: &mut Findings) -> AuditConfig {
             Err(why) => findings.rule(format!("audit.sink {name:?}: {why}")),
         }
     }
-    AuditConfig { sinks, has_reads: settings.get("audit.reads") }
+    AuditConfig {
+        sinks,
+        has_reads: settings.get("audit.reads"),
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +93,9 @@ fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, SinkError> 
     // In JSON, a block may be a list of one object.
     let keys = keys.get(0).unwrap_or(keys).as_object();
     for (key, value) in keys.ok_or(SinkError::NotABlock)? {
-        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let text = value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned);
         let must_be = |what| SinkError::Value(key.clone(), value.to_string(), what);
         match (key.to_lowercase().as_str(), text.as_str()) {
             ("name", _) | ("type", "file") | ("format", "json") => {}
@@ -114,5 +128,8 @@ fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, SinkError> 
             _ => return Err(SinkError::UnknownKey(key.clone())),
         }
     }
-    Ok(AuditSink { path: path.ok_or(SinkError::NoPath)?, ..sink })
+    Ok(AuditSink {
+        path: path.ok_or(SinkError::NoPath)?,
+        ..sink
+    })
 }

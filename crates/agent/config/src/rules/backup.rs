@@ -13,7 +13,9 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
     let backup = &mut config.backup;
     let is_set = |name: &str| settings.is_set(&format!("backup.{name}"));
     let keeps = is_set("keep") || is_set("keep_for");
-    let has_others = ["interval", "timeout", "directory", "command"].into_iter().any(is_set);
+    let has_others = ["interval", "timeout", "directory", "command"]
+        .into_iter()
+        .any(is_set);
     for key in ["backup.interval", "backup.keep_for"] {
         if setting(settings, key).is_some_and(|time| time.to_string().contains('-')) {
             findings.rule(format!("{key} must not be negative"));
@@ -34,7 +36,9 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
             findings.rule("backup needs a directory or a command");
         }
         (true, _) | (_, true) if !config.role.server => {
-            findings.warnings.push("backup has no effect on a client agent".to_owned());
+            findings
+                .warnings
+                .push("backup has no effect on a client agent".to_owned());
         }
         _ => {}
     }

@@ -23,11 +23,20 @@ const TTL_MIN: Duration = Duration::from_secs(10);
 /// Files for Consul's other providers have any settings here, so a mistake is only a warning.
 pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
     let mut ca = DEFAULTS;
-    let given: Map<_, _> =
-        settings.get::<Json>("connect.ca_config").as_object().cloned().unwrap_or_default();
+    let given: Map<_, _> = settings
+        .get::<Json>("connect.ca_config")
+        .as_object()
+        .cloned()
+        .unwrap_or_default();
     for (name, value) in given {
-        let time = value.as_str().and_then(|text| text.parse().ok()).map(GoDuration::to_std);
-        match (name.replace('_', "").to_lowercase().as_str(), time.filter(|it| *it >= TTL_MIN)) {
+        let time = value
+            .as_str()
+            .and_then(|text| text.parse().ok())
+            .map(GoDuration::to_std);
+        match (
+            name.replace('_', "").to_lowercase().as_str(),
+            time.filter(|it| *it >= TTL_MIN),
+        ) {
             ("leafcertttl", Some(time)) => ca.leaf_ttl = time,
             ("rootcertttl", Some(time)) => ca.root_ttl = time,
             ("clusterid", _) => match value.as_str().and_then(|text| text.parse().ok()) {
@@ -38,7 +47,9 @@ pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
                 "connect.ca_config.{name} has no effect: it must be a duration of at least \
                  {TTL_MIN:?}"
             )),
-            _ => findings.warn(format!("connect.ca_config.{name} has no effect in this release")),
+            _ => findings.warn(format!(
+                "connect.ca_config.{name} has no effect in this release"
+            )),
         }
     }
     // A root signs for half of its life.
@@ -62,11 +73,16 @@ pub(super) fn between_agents(
 ) {
     let (rpc, security, is_server) = (&config.rpc_tls, &config.security, config.role.server);
     let files = &rpc.files;
-    let (has_ca, has_own) =
-        (files.ca_file.is_some() || files.ca_path.is_some(), files.cert_file.is_some());
-    let [incoming, outgoing, name] =
-        ["verify_incoming", "verify_outgoing", "verify_server_hostname"]
-            .map(|name| rpc_key(settings, name));
+    let (has_ca, has_own) = (
+        files.ca_file.is_some() || files.ca_path.is_some(),
+        files.cert_file.is_some(),
+    );
+    let [incoming, outgoing, name] = [
+        "verify_incoming",
+        "verify_outgoing",
+        "verify_server_hostname",
+    ]
+    .map(|name| rpc_key(settings, name));
     let ca = "ca_file or ca_path";
     let own = "cert_file and key_file";
     let needs = [
@@ -79,7 +95,10 @@ pub(super) fn between_agents(
         ("auto_encrypt.tls", ca, !is_server && !has_ca),
         ("auto_encrypt.allow_tls", own, is_server && !has_own),
     ];
-    if let Some((key, what, _)) = needs.iter().find(|(key, _, lacks)| *lacks && settings.get(key)) {
+    if let Some((key, what, _)) = needs
+        .iter()
+        .find(|(key, _, lacks)| *lacks && settings.get(key))
+    {
         let text = format!(
             "{} needs {what}, in tls.internal_rpc or in tls.defaults",
             settings.origin(key)
@@ -98,14 +117,24 @@ pub(super) fn between_agents(
         ("auto_encrypt.tls", security.gets_certificate, false),
         ("auto_encrypt.allow_tls", security.signs_certificates, true),
     ] {
-        let role = if is_server { "a server" } else { "a client agent" };
+        let role = if is_server {
+            "a server"
+        } else {
+            "a client agent"
+        };
         if is_set && is_for_servers != is_server {
             findings.warn(format!("{key} has no effect on {role}"));
         }
     }
-    for text in security.certificate_addresses.iter().filter(|_| security.gets_certificate) {
+    for text in security
+        .certificate_addresses
+        .iter()
+        .filter(|_| security.gets_certificate)
+    {
         if text.parse::<IpAddr>().is_err() {
-            findings.rule(format!("auto_encrypt.ip_san: {text:?} is not an IP address"));
+            findings.rule(format!(
+                "auto_encrypt.ip_san: {text:?} is not an IP address"
+            ));
         }
     }
 }

@@ -119,7 +119,12 @@ pub fn gossip(join: &JoinConfig, findings: &mut Findings) {
 pub fn own_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings) {
     let (join, network) = (&config.join, &config.network);
     for (key, networks, address, is_used) in [
-        ("serf_lan_allowed_cidrs", &join.allowed_networks, network.advertise, true),
+        (
+            "serf_lan_allowed_cidrs",
+            &join.allowed_networks,
+            network.advertise,
+            true,
+        ),
         (
             "serf_wan_allowed_cidrs",
             &join.wan_allowed_networks,
@@ -165,9 +170,19 @@ pub fn refuse_unsupported(
     }
     if config.role.server {
         // To find out, the names of `retry_join` may have to be looked up.
-        let other = if expect > 1 { None } else { other_server(config, settings, host) };
-        let begins = [("bootstrap", config.role.bootstrap), ("bootstrap_expect", expect == 1)];
-        let begins = begins.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key);
+        let other = if expect > 1 {
+            None
+        } else {
+            other_server(config, settings, host)
+        };
+        let begins = [
+            ("bootstrap", config.role.bootstrap),
+            ("bootstrap_expect", expect == 1),
+        ];
+        let begins = begins
+            .into_iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(|(key, _)| key);
         let begins = begins.collect::<Vec<_>>().join(" and ");
         if let Some(Other { target, .. }) = other.as_ref().filter(|_| !begins.is_empty()) {
             findings.warn(format!(
@@ -201,7 +216,10 @@ fn other_server(config: &RuntimeConfig, settings: &Settings, host: Host) -> Opti
             || addresses.iter().any(|local| local.address == address)
     };
     let first_label = |name: &str| name.split('.').next().unwrap_or(name).to_lowercase();
-    let own_names = [config.node.name.clone(), environment.hostname().unwrap_or_default()];
+    let own_names = [
+        config.node.name.clone(),
+        environment.hostname().unwrap_or_default(),
+    ];
     let own_names = own_names.map(|name| first_label(&name));
     // None if only its name server can tell.
     let is_own = |target: &str| {
@@ -214,13 +232,19 @@ fn other_server(config: &RuntimeConfig, settings: &Settings, host: Host) -> Opti
     };
     let targets: Vec<String> = settings.get("retry_join");
     let other = targets.iter().find(|target| is_own(target) == Some(false));
-    let other = other.map(|target| Other { target: CloudJoin::shown(target), is_known: true });
+    let other = other.map(|target| Other {
+        target: CloudJoin::shown(target),
+        is_known: true,
+    });
     let names = targets.iter().filter(|target| is_own(target).is_none());
     let look_up = |target: &String| {
         let found = environment.resolve(split_port(target).0);
         let is_known = !found.is_empty();
         let is_own = is_known && found.into_iter().all(is_own_address);
-        (!is_own).then(|| Other { target: target.clone(), is_known })
+        (!is_own).then(|| Other {
+            target: target.clone(),
+            is_known,
+        })
     };
     other.or_else(|| names.into_iter().find_map(look_up))
 }
@@ -229,7 +253,10 @@ fn other_server(config: &RuntimeConfig, settings: &Settings, host: Host) -> Opti
 fn check_clouds(settings: &Settings, findings: &mut Findings) {
     for key in ["retry_join", "retry_join_wan"] {
         let entries: Vec<String> = settings.get(key);
-        for (number, entry) in (1..).zip(&entries).filter(|(_, it)| CloudJoin::is_meant(it)) {
+        for (number, entry) in (1..)
+            .zip(&entries)
+            .filter(|(_, it)| CloudJoin::is_meant(it))
+        {
             match CloudJoin::parse(entry) {
                 Ok(join) => {
                     for warning in join.warnings() {
@@ -255,7 +282,10 @@ pub fn gossip_address(target: &str, network: &NetworkConfig) -> String {
 
 /// The host and the port of `host`, `host:port`, `[address]` or `[address]:port`.
 fn split_port(target: &str) -> (&str, Option<&str>) {
-    if let Some((host, rest)) = target.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+    if let Some((host, rest)) = target
+        .strip_prefix('[')
+        .and_then(|rest| rest.split_once(']'))
+    {
         return (host, rest.strip_prefix(':'));
     }
     match target.split_once(':') {

@@ -37,18 +37,31 @@ mod tests {
     use crate::{AgentArgs, Loaded, Machine, load};
 
     fn loaded(hcl: &str) -> Result<Loaded, String> {
-        let args = AgentArgs { dev: true, hcl: vec![hcl.to_owned()], ..AgentArgs::default() };
+        let args = AgentArgs {
+            dev: true,
+            hcl: vec![hcl.to_owned()],
+            ..AgentArgs::default()
+        };
         load(&args, &Machine).map_err(|errors| errors.to_string())
     }
 
     #[test]
     fn serving_consul_agents_empties_the_label_and_warns_of_the_open_port() {
         let warns = |loaded: &Loaded| loaded.warnings.iter().any(|text| text.contains("anyone"));
-        let (off, on) = (loaded("").unwrap(), loaded("serve_consul_agents = true").unwrap());
-        assert_eq!((off.config.join.label.as_str(), warns(&off)), ("tribune", false));
+        let (off, on) = (
+            loaded("").unwrap(),
+            loaded("serve_consul_agents = true").unwrap(),
+        );
+        assert_eq!(
+            (off.config.join.label.as_str(), warns(&off)),
+            ("tribune", false)
+        );
         assert_eq!((on.config.join.label.as_str(), warns(&on)), ("", true));
         assert!(loaded("serve_consul_agents = true gossip_label = \"\"").is_ok());
         let refusal = loaded("serve_consul_agents = true gossip_label = \"a\"").unwrap_err();
-        assert!(refusal.contains("cannot join a pool that has a label"), "{refusal}");
+        assert!(
+            refusal.contains("cannot join a pool that has a label"),
+            "{refusal}"
+        );
     }
 }

@@ -30,8 +30,10 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
         if !settings.is_set(&deciding) {
             settings.set_from(key, value, origin.clone());
         } else if settings.get::<Json>(&deciding) != value {
-            findings
-                .rule(format!("{}: with hardened it must be {value}", settings.origin(&deciding)));
+            findings.rule(format!(
+                "{}: with hardened it must be {value}",
+                settings.origin(&deciding)
+            ));
         }
     }
     if settings.get("enable_script_checks") {
@@ -55,13 +57,22 @@ pub(super) fn complete(config: &mut RuntimeConfig, findings: &mut Findings) {
     if config.security.acl_down_policy == "allow" {
         findings.rule("with hardened, acl.down_policy cannot be \"allow\"");
     }
-    for address in config.network.grpc.extract_if(.., |address| is_public(address)) {
+    for address in config
+        .network
+        .grpc
+        .extract_if(.., |address| is_public(address))
+    {
         findings.warn(format!(
             "with hardened, gRPC without TLS does not listen on {address}: set addresses.grpc to \
              127.0.0.1, or use ports.grpc_tls"
         ));
     }
-    if let Some(address) = config.network.http.iter().find(|address| is_public(address)) {
+    if let Some(address) = config
+        .network
+        .http
+        .iter()
+        .find(|address| is_public(address))
+    {
         findings.rule(format!(
             "with hardened, HTTP without TLS cannot listen on {address}: set addresses.http to \
              127.0.0.1, and use ports.https"
@@ -79,15 +90,37 @@ pub fn open_parts(config: &RuntimeConfig, has_gossip_key: bool) -> Vec<&'static 
     let denies = security.acl_enabled && security.acl_default_policy == "deny";
     let is_encrypted = has_gossip_key && join.verifies_incoming && join.verifies_outgoing;
     let parts = [
-        (!denies || security.acl_down_policy == "allow", "requests without a token"),
-        (config.role.server && !rpc.files.verify_incoming, "agents without a certificate"),
-        (!rpc.verify_server_hostname, "servers without a server's certificate"),
+        (
+            !denies || security.acl_down_policy == "allow",
+            "requests without a token",
+        ),
+        (
+            config.role.server && !rpc.files.verify_incoming,
+            "agents without a certificate",
+        ),
+        (
+            !rpc.verify_server_hostname,
+            "servers without a server's certificate",
+        ),
         (!is_encrypted, "gossip without encryption"),
-        (config.network.http.iter().any(is_public), "HTTP without TLS from other hosts"),
-        (config.network.grpc.iter().any(is_public), "gRPC without TLS from other hosts"),
+        (
+            config.network.http.iter().any(is_public),
+            "HTTP without TLS from other hosts",
+        ),
+        (
+            config.network.grpc.iter().any(is_public),
+            "gRPC without TLS from other hosts",
+        ),
         (config.checks.enable_scripts, "script checks from the API"),
         (!security.is_hardened, "tokens in URLs"),
-        (!security.is_hardened, "checks of link-local addresses and redirects to other hosts"),
+        (
+            !security.is_hardened,
+            "checks of link-local addresses and redirects to other hosts",
+        ),
     ];
-    parts.into_iter().filter(|(is_open, _)| *is_open).map(|(_, text)| text).collect()
+    parts
+        .into_iter()
+        .filter(|(is_open, _)| *is_open)
+        .map(|(_, text)| text)
+        .collect()
 }

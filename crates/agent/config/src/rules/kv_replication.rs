@@ -15,7 +15,9 @@ pub(super) fn complete(
 ) {
     let sources = &mut config.node.kv_replication;
     if sources.len() > COPIED_PREFIXES_MAX {
-        findings.rule(format!("kv_replication has more than {COPIED_PREFIXES_MAX} prefixes"));
+        findings.rule(format!(
+            "kv_replication has more than {COPIED_PREFIXES_MAX} prefixes"
+        ));
     }
     if !sources.is_empty() && host.is_local && !config.role.server {
         findings.warn("kv_replication has no effect on a client agent: set it on the servers");
@@ -27,7 +29,11 @@ pub(super) fn complete(
              {last:?}, counts: remove the others"
         );
         // A server that has run with such a file must still start.
-        if host.is_local { findings.warn(reason) } else { findings.rule(reason) }
+        if host.is_local {
+            findings.warn(reason)
+        } else {
+            findings.rule(reason)
+        }
     }
     let mut outer = None::<&str>;
     for (prefix, source) in sources {
@@ -37,9 +43,13 @@ pub(super) fn complete(
                 "kv_replication: the prefix {prefix:?} must end with a slash, and not start with it"
             ));
         } else if KEY_ORIGINS.starts_with(prefix.as_str()) || prefix.starts_with(KEY_ORIGINS) {
-            findings.rule(format!("kv_replication: each datacenter has its own {KEY_ORIGINS:?}"));
+            findings.rule(format!(
+                "kv_replication: each datacenter has its own {KEY_ORIGINS:?}"
+            ));
         } else if let Some(outer) = outer.filter(|outer| prefix.starts_with(outer)) {
-            findings.rule(format!("kv_replication: {prefix:?} is already a part of {outer:?}"));
+            findings.rule(format!(
+                "kv_replication: {prefix:?} is already a part of {outer:?}"
+            ));
         } else {
             outer = Some(prefix);
         }

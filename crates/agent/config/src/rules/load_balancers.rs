@@ -46,7 +46,10 @@ impl BalancerConfig {
     /// # Errors
     /// The first setting that cannot be used.
     pub fn parse(block: &Json) -> Result<BalancerConfig, BalancerError> {
-        let SplitBlock { front_door, mut rest } = front_door::Settings::split(block)?;
+        let SplitBlock {
+            front_door,
+            mut rest,
+        } = front_door::Settings::split(block)?;
         // The balancer accepts `instance_ca_file` and its relatives only with `instance_tls`.
         let only_routes_have_tls = front_door.as_ref().is_some_and(may_choose_instance_tls)
             && matches!(rest.get("instance_tls"), None | Some(Json::Bool(false)));
@@ -56,7 +59,9 @@ impl BalancerConfig {
         let mut balancer = LoadBalancer::parse(&rest)?;
         balancer.instance_tls &= !only_routes_have_tls;
         check_filter(&balancer.filter)?;
-        let Some(settings) = front_door else { return Ok(BalancerConfig::Plain(balancer)) };
+        let Some(settings) = front_door else {
+            return Ok(BalancerConfig::Plain(balancer));
+        };
         for route in &settings.routes {
             let by_host = match &route.action {
                 Action::ForwardByHost(backend) => Some(backend),
@@ -68,7 +73,10 @@ impl BalancerConfig {
                 }
             }
         }
-        Ok(BalancerConfig::FrontDoor(FrontDoorConfig { settings: Arc::new(settings), balancer }))
+        Ok(BalancerConfig::FrontDoor(FrontDoorConfig {
+            settings: Arc::new(settings),
+            balancer,
+        }))
     }
 
     pub fn balancer(&self) -> &LoadBalancer {
@@ -82,9 +90,12 @@ impl BalancerConfig {
     pub fn addresses(&self) -> Vec<SocketAddr> {
         match self {
             BalancerConfig::Plain(balancer) => balancer.check().into_iter().collect(),
-            BalancerConfig::FrontDoor(front_door) => {
-                front_door.settings.listeners.iter().map(|listener| listener.address).collect()
-            }
+            BalancerConfig::FrontDoor(front_door) => front_door
+                .settings
+                .listeners
+                .iter()
+                .map(|listener| listener.address)
+                .collect(),
         }
     }
 }
@@ -104,7 +115,11 @@ pub(crate) fn read(
 ) -> (Vec<LoadBalancer>, Vec<FrontDoorConfig>) {
     let is_server = settings.get("server") && !settings.is_dev();
     let (mut plain, mut front_doors, mut addresses) = (Vec::new(), Vec::new(), HashSet::new());
-    for (at, block) in settings.get::<Vec<Json>>("load_balancer").iter().enumerate() {
+    for (at, block) in settings
+        .get::<Vec<Json>>("load_balancer")
+        .iter()
+        .enumerate()
+    {
         let config = match BalancerConfig::parse(block) {
             Ok(config) => config,
             Err(error) => {
@@ -141,7 +156,10 @@ pub(crate) fn read(
 
 /// True if a route may reach its instances over TLS, whatever `instance_tls` says.
 fn may_choose_instance_tls(settings: &front_door::Settings) -> bool {
-    let mut backends = settings.routes.iter().flat_map(|route| route.action.backends());
+    let mut backends = settings
+        .routes
+        .iter()
+        .flat_map(|route| route.action.backends());
     settings.routes_from_tags || backends.any(|key| key.protocol == InstanceProtocol::Https)
 }
 
@@ -149,5 +167,7 @@ fn check_filter(filter: &str) -> Result<(), BalancerError> {
     if filter.is_empty() {
         return Ok(());
     }
-    Filter::new(filter, &INSTANCE).map(drop).map_err(BalancerError::Filter)
+    Filter::new(filter, &INSTANCE)
+        .map(drop)
+        .map_err(BalancerError::Filter)
 }

@@ -49,7 +49,11 @@ pub fn values(settings: &Settings, findings: &mut Findings) {
             }
             KeyType::Count | KeyType::Bytes => count(row, value, findings),
             KeyType::Cidrs => {
-                let texts = value.as_array().into_iter().flatten().filter_map(Json::as_str);
+                let texts = value
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter_map(Json::as_str);
                 for text in texts.filter(|text| text.parse::<ipnet::IpNet>().is_err()) {
                     findings.value(format!("{key}: invalid CIDR address: {text}"));
                 }
@@ -70,7 +74,10 @@ pub fn values(settings: &Settings, findings: &mut Findings) {
 }
 
 fn duration(key: &str, value: &Json, findings: &mut Findings) {
-    let text = value.as_str().filter(|text| !text.is_empty()).unwrap_or("0");
+    let text = value
+        .as_str()
+        .filter(|text| !text.is_empty())
+        .unwrap_or("0");
     if let Err(error) = duration::parse(text) {
         findings.value(format!("{key}: invalid duration: {text:?}: {error}"));
     }
@@ -79,26 +86,40 @@ fn duration(key: &str, value: &Json, findings: &mut Findings) {
 fn count(row: &Row, value: &Json, findings: &mut Findings) {
     let (key, number) = (row.key, value.as_i64().unwrap_or_default());
     if number < 0 {
-        findings.rule(format!("{key} cannot be {number}. Must be greater than or equal to zero"));
+        findings.rule(format!(
+            "{key} cannot be {number}. Must be greater than or equal to zero"
+        ));
     } else if row.kind == KeyType::Count && number > u32::MAX.into() {
-        findings.rule(format!("{key} cannot be {number}. Must be at most {}", u32::MAX));
+        findings.rule(format!(
+            "{key} cannot be {number}. Must be at most {}",
+            u32::MAX
+        ));
     }
 }
 
 fn choice(row: &Row, value: &Json, findings: &mut Findings) {
     let (key, choices) = (row.key, row.choices);
-    let Some(text) = value.as_str().filter(|text| !choices.is_empty() && *text != row.default)
+    let Some(text) = value
+        .as_str()
+        .filter(|text| !choices.is_empty() && *text != row.default)
     else {
         return;
     };
     if !choices.split(", ").any(|choice| choice == text) {
-        findings.rule(format!("{key} cannot be {text:?}. Must be one of: {choices}"));
+        findings.rule(format!(
+            "{key} cannot be {text:?}. Must be one of: {choices}"
+        ));
     }
 }
 
 /// Refuses settings that are to keep others out, and that this release does not have.
 fn guards(settings: &Settings, findings: &mut Findings) {
-    let ui = format!("/{}/", settings.get::<String>("ui_config.content_path").trim_matches('/'));
+    let ui = format!(
+        "/{}/",
+        settings
+            .get::<String>("ui_config.content_path")
+            .trim_matches('/')
+    );
     for path in settings.get::<Vec<String>>("http_config.block_endpoints") {
         let overlaps = |start: &str| path.starts_with(start) || start.starts_with(&path);
         let advice = match path.as_str() {
@@ -110,14 +131,18 @@ fn guards(settings: &Settings, findings: &mut Findings) {
             }
             _ => continue,
         };
-        findings.rule(format!("block_endpoints: {path:?} blocks nothing: {advice}"));
+        findings.rule(format!(
+            "block_endpoints: {path:?} blocks nothing: {advice}"
+        ));
     }
     for (key, switch) in [
         ("audit.sink", "audit.enabled"),
         ("acl.tokens.initial_management", "acl.enabled"),
         ("acl.enable_key_list_policy", "acl.enabled"),
     ] {
-        let is_asked = settings.rows().any(|(row, value)| row.key == key && asks(value));
+        let is_asked = settings
+            .rows()
+            .any(|(row, value)| row.key == key && asks(value));
         if is_asked && !settings.is_set(switch) && !settings.get::<bool>(switch) {
             findings.warn(format!("{key} has no effect, since {switch} is not set"));
         }
@@ -167,7 +192,10 @@ pub fn complete(
     telemetry::collectors(&config.telemetry, settings, host, findings);
     backup::complete(config, settings, findings);
     acls(settings, findings);
-    entries(&settings.get::<Vec<Json>>("config_entries.bootstrap"), findings);
+    entries(
+        &settings.get::<Vec<Json>>("config_entries.bootstrap"),
+        findings,
+    );
     watches(config.watches.expose(), findings);
     config.load_balancers.extend(entrance(config, settings));
     if config.http.header_bytes_max == 0 {
@@ -192,7 +220,11 @@ pub fn complete(
 /// Refuses the services and checks that the agent would refuse.
 fn definitions(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) {
     let mut refusals = local_services::refusals(config);
-    if !host.is_local && refusals.iter().any(|error| matches!(error, RequestError::Refused(_))) {
+    if !host.is_local
+        && refusals
+            .iter()
+            .any(|error| matches!(error, RequestError::Refused(_)))
+    {
         // The flags of the agent may allow scripts.
         let allowed = std::mem::replace(&mut config.checks.enable_local_scripts, true);
         let others = local_services::refusals(config);
@@ -222,7 +254,9 @@ fn editions(settings: &Settings, findings: &mut Findings) {
     }
     for key in ["license_path", "partition", "read_replica"] {
         if settings.is_set(key) {
-            findings.warn(format!("{key:?} has no effect: it is a feature of Consul Enterprise"));
+            findings.warn(format!(
+                "{key:?} has no effect: it is a feature of Consul Enterprise"
+            ));
         }
     }
 }
@@ -280,8 +314,15 @@ fn dns(dns: &mut DnsConfig, datacenter: &str, findings: &mut Findings) {
 
 fn ui(ui: &mut UiConfig, findings: &mut Findings) {
     let path = ui.content_path.trim_matches('/');
-    let path = if path.is_empty() { "/".to_owned() } else { format!("/{path}/") };
-    if !path.chars().all(|c| c.is_ascii_alphanumeric() || "-_/".contains(c)) {
+    let path = if path.is_empty() {
+        "/".to_owned()
+    } else {
+        format!("/{path}/")
+    };
+    if !path
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-_/".contains(c))
+    {
         findings.rule(format!(
             "ui-content-path can only contain alphanumeric, -, _, or /. received: {path:?}"
         ));
@@ -340,11 +381,18 @@ fn acls(settings: &Settings, findings: &mut Findings) {
             ));
         }
     }
-    for kind in ["default", "agent", "dns", "config_file_service_registration"] {
+    for kind in [
+        "default",
+        "agent",
+        "dns",
+        "config_file_service_registration",
+    ] {
         let key = format!("acl.tokens.{kind}");
         let secret: String = settings.get(&key);
         if secret.trim() != secret {
-            findings.warn(format!("{key} has white space around it, so it matches no token"));
+            findings.warn(format!(
+                "{key} has white space around it, so it matches no token"
+            ));
         }
     }
     let is_unset = !settings.get::<bool>("acl.enabled") && !settings.is_set("acl.enabled");

@@ -18,7 +18,11 @@ pub(crate) fn read(settings: &Settings, findings: &mut Findings) -> Vec<SyncSett
             ));
         }
         match SyncSettings::parse(block) {
-            Ok(new) if blocks.iter().any(|other| other.destination() == new.destination()) => {
+            Ok(new)
+                if blocks
+                    .iter()
+                    .any(|other| other.destination() == new.destination()) =>
+            {
                 let path = new.destination().display();
                 findings.rule(format!("sync[{at}]: another block already writes {path}"));
             }
@@ -27,7 +31,9 @@ pub(crate) fn read(settings: &Settings, findings: &mut Findings) -> Vec<SyncSett
         }
     }
     if blocks.len() > BLOCKS_MAX {
-        findings.rule(format!("an agent can have at most {BLOCKS_MAX} sync blocks"));
+        findings.rule(format!(
+            "an agent can have at most {BLOCKS_MAX} sync blocks"
+        ));
     }
     blocks
 }

@@ -36,9 +36,12 @@ impl CollectorAddress {
             }
             _ => (text, None),
         };
-        let inner = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        let inner = host
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'));
         let is_name = |host: &str| {
-            host.chars().all(|symbol| symbol.is_alphanumeric() || "-_.".contains(symbol))
+            host.chars()
+                .all(|symbol| symbol.is_alphanumeric() || "-_.".contains(symbol))
         };
         let host = match inner {
             Some(inner) if is_ip(inner) => inner,
@@ -46,7 +49,10 @@ impl CollectorAddress {
             None if !host.is_empty() && (is_name(host) || is_ip(host)) => host,
             _ => return None,
         };
-        Some(CollectorAddress::Network { host: host.to_owned(), port })
+        Some(CollectorAddress::Network {
+            host: host.to_owned(),
+            port,
+        })
     }
 }
 
@@ -70,7 +76,11 @@ pub fn collectors(
                     "{origin}: no metrics can be sent to {address:?}. Specify a host and a port, \
                      such as 127.0.0.1:{COLLECTOR_PORT}"
                 );
-                if host.is_local { findings.warn(reason) } else { findings.rule(reason) }
+                if host.is_local {
+                    findings.warn(reason)
+                } else {
+                    findings.rule(reason)
+                }
             }
             Some(CollectorAddress::Network { port: None, .. }) => findings.warn(format!(
                 "{origin}: {address:?} has no port, so metrics go to port {COLLECTOR_PORT} there"
@@ -94,7 +104,10 @@ mod tests {
             ("::1", "::1", None),
             ("10.0.0.1", "10.0.0.1", None),
         ] {
-            let expected = CollectorAddress::Network { host: host.to_owned(), port };
+            let expected = CollectorAddress::Network {
+                host: host.to_owned(),
+                port,
+            };
             assert_eq!(CollectorAddress::parse(text), Some(expected), "{text}");
         }
         let path = CollectorAddress::Path("/run/dsd".into());

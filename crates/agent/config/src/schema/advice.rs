@@ -23,7 +23,10 @@ pub const NONE: &str = "no known key is similar";
 /// The name that is most like an unknown one, if any is like it.
 pub fn most_like(unknown: &str, names: impl Iterator<Item = String>) -> Option<String> {
     let rated = names.map(|name| (difference(unknown, &name), name));
-    rated.min().filter(|(difference, _)| *difference <= DIFFERENCE_MAX).map(|(_, name)| name)
+    rated
+        .min()
+        .filter(|(difference, _)| *difference <= DIFFERENCE_MAX)
+        .map(|(_, name)| name)
 }
 
 /// The known key that is most like an unknown one, if any is like it.
@@ -32,9 +35,16 @@ fn nearest(unknown: &str) -> Option<&'static str> {
         return Some(key);
     }
     let rated = table::rows().map(|row| {
-        let flag = row.flag.map_or(usize::MAX, |flag| difference(unknown, flag));
+        let flag = row
+            .flag
+            .map_or(usize::MAX, |flag| difference(unknown, flag));
         let is_elsewhere = block(unknown) != block(row.key);
-        (difference(unknown, row.key).min(flag), is_elsewhere, row.alias_of.is_some(), row)
+        (
+            difference(unknown, row.key).min(flag),
+            is_elsewhere,
+            row.alias_of.is_some(),
+            row,
+        )
     });
     let (difference, _, _, row): (_, _, _, &Row) =
         rated.min_by_key(|(difference, elsewhere, old, _)| (*difference, *elsewhere, *old))?;
@@ -49,20 +59,33 @@ fn block(key: &str) -> &str {
 fn difference(unknown: &str, key: &str) -> usize {
     let [from, to] = [unknown, key].map(words);
     let rest = |words: &[&str], others: &[&str]| -> usize {
-        let nearest = |word: &&str| others.iter().map(|other| word_difference(word, other)).min();
+        let nearest = |word: &&str| {
+            others
+                .iter()
+                .map(|other| word_difference(word, other))
+                .min()
+        };
         words.iter().map(|word| nearest(word).unwrap_or(ALL)).sum()
     };
     // What the person wrote counts more than what is missing.
     let weight = (2 * from.len() + to.len()).max(1);
     let by_words = (2 * rest(&from, &to) + rest(&to, &from)) / weight;
     let last = |name: &str| name.rsplit('.').next().unwrap_or(name).to_owned();
-    let elsewhere = if block(unknown) == block(key) { 0 } else { ALL / 10 };
+    let elsewhere = if block(unknown) == block(key) {
+        0
+    } else {
+        ALL / 10
+    };
     let by_letters = letter_difference(&from.concat(), &to.concat());
-    by_words.min(by_letters).min(letter_difference(&last(unknown), &last(key)) + elsewhere)
+    by_words
+        .min(by_letters)
+        .min(letter_difference(&last(unknown), &last(key)) + elsewhere)
 }
 
 fn words(name: &str) -> Vec<&str> {
-    name.split(['.', '_', '-']).filter(|word| !word.is_empty()).collect()
+    name.split(['.', '_', '-'])
+        .filter(|word| !word.is_empty())
+        .collect()
 }
 
 /// `addr` stands for `address`.
@@ -106,17 +129,29 @@ const MEANT: &[(&str, &str)] = &[
 /// Keys that versions of Consul before 1.4 had, and what to do.
 const GONE: &[(&str, &str)] = &[
     ("addresses.rpc", "remove it"),
-    ("advertise_addrs", "use advertise_addr, advertise_addr_wan and ports"),
+    (
+        "advertise_addrs",
+        "use advertise_addr, advertise_addr_wan and ports",
+    ),
     ("atlas_acl_token", "remove it"),
     ("atlas_endpoint", "remove it"),
     ("atlas_infrastructure", "remove it"),
     ("atlas_join", "remove it"),
     ("atlas_token", "remove it"),
-    ("connect.proxy", "remove it, and register sidecars with their services"),
-    ("connect.proxy_defaults", "remove it, and register sidecars with their services"),
+    (
+        "connect.proxy",
+        "remove it, and register sidecars with their services",
+    ),
+    (
+        "connect.proxy_defaults",
+        "remove it, and register sidecars with their services",
+    ),
     ("dogstatsd_addr", "use telemetry.dogstatsd_addr"),
     ("dogstatsd_tags", "use telemetry.dogstatsd_tags"),
-    ("http_api_response_headers", "use http_config.response_headers"),
+    (
+        "http_api_response_headers",
+        "use http_config.response_headers",
+    ),
     ("ports.rpc", "remove it"),
     ("recursor", "use recursors, which is a list"),
     ("retry_join_azure", "use retry_join"),
@@ -151,7 +186,10 @@ mod tests {
             ("leave_on_term", "leave_on_terminate"),
             ("acl_master_tokn", "acl.tokens.initial_management"),
             ("telemetry.statsd_addr", "telemetry.statsd_address"),
-            ("dns_config.recursor_timeout_", "dns_config.recursor_timeout"),
+            (
+                "dns_config.recursor_timeout_",
+                "dns_config.recursor_timeout",
+            ),
             ("default_policy", "acl.default_policy"),
             ("tls.ca_file", "tls.defaults.ca_file"),
             ("enable_script_check", "enable_script_checks"),
@@ -169,12 +207,17 @@ mod tests {
     fn keys_of_old_versions_are_not_known_and_lead_to_known_ones() {
         for (key, instead) in GONE {
             assert!(table::find(key).is_none(), "{key}");
-            let named = instead.strip_prefix("use ").and_then(|rest| rest.split([',', ' ']).next());
+            let named = instead
+                .strip_prefix("use ")
+                .and_then(|rest| rest.split([',', ' ']).next());
             let is_known = |key: &str| table::find(key).is_some_and(|row| row.alias_of.is_none());
             assert!(named.is_none_or(is_known), "{instead}");
         }
         for (name, meant) in MEANT {
-            assert!(table::find(name).is_none() && table::find(meant).is_some(), "{name}");
+            assert!(
+                table::find(name).is_none() && table::find(meant).is_some(),
+                "{name}"
+            );
         }
         let advice = "Consul dropped it long ago: use recursors, which is a list";
         assert_eq!(unknown_key("recursor"), advice);

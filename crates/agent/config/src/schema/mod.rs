@@ -18,13 +18,25 @@ use super::value::{Data, Member, Position, Value};
 /// Adds the settings of one file to `settings`, and its mistakes to `findings`.
 pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Findings) {
     let earlier = findings.unknown_keys;
-    let complaints = Complaints { file: file.into(), earlier, ..Complaints::default() };
-    let mut reader = Reader { settings, complaints };
+    let complaints = Complaints {
+        file: file.into(),
+        earlier,
+        ..Complaints::default()
+    };
+    let mut reader = Reader {
+        settings,
+        complaints,
+    };
     match &root.data {
         Data::Object(members) => reader.members("", "", members),
         other => reader.complaints.wrong(root.position, not_a_map("", other)),
     }
-    let Complaints { file, earlier, unknown, wrong } = reader.complaints;
+    let Complaints {
+        file,
+        earlier,
+        unknown,
+        wrong,
+    } = reader.complaints;
     findings.unknown_keys = earlier + unknown.len();
     let file = visible::line(&file);
     let errors = &mut findings.errors;
@@ -69,7 +81,9 @@ impl Reader<'_> {
             Data::Object(members) => self.members(shown, path, members),
             // JSON writes a repeated block as a list.
             Data::List(items) => items.iter().for_each(|item| self.block(shown, path, item)),
-            other => self.complaints.wrong(value.position, not_a_map(path, other)),
+            other => self
+                .complaints
+                .wrong(value.position, not_a_map(path, other)),
         }
     }
 
@@ -82,11 +96,16 @@ impl Reader<'_> {
         let complaints =
             |reader: &Self| reader.complaints.wrong.len() + reader.complaints.unknown.len();
         let before = complaints(self);
-        let read = self.setting(row.kind, path, value).filter(|_| complaints(self) == before);
+        let read = self
+            .setting(row.kind, path, value)
+            .filter(|_| complaints(self) == before);
         if row.kind == KeyType::Map && read.is_some() {
             // One by one, so that the settings notice a repeated name.
-            for Member { key, value, .. } in
-                self.complaints.object_members(path, value).into_iter().flatten()
+            for Member { key, value, .. } in self
+                .complaints
+                .object_members(path, value)
+                .into_iter()
+                .flatten()
             {
                 if let Data::Text(text) = &value.data {
                     self.settings.set(row.key, json!({ key: text }));
@@ -94,7 +113,8 @@ impl Reader<'_> {
             }
         }
         let origin = format!("{shown} at {}:{}", self.complaints.file, member.position);
-        self.settings.set_from(row.key, read.unwrap_or_default(), origin);
+        self.settings
+            .set_from(row.key, read.unwrap_or_default(), origin);
     }
 
     /// None if the value is of another type.
@@ -138,7 +158,9 @@ impl Reader<'_> {
             }
             KeyType::Checks => {
                 let objects = complaints.objects(path, value)?.into_iter();
-                objects.map(|(path, value)| definitions::check(&path, value, complaints)).collect()
+                objects
+                    .map(|(path, value)| definitions::check(&path, value, complaints))
+                    .collect()
             }
         })
     }
@@ -173,13 +195,16 @@ impl Complaints {
             _ => format!("; {}", advice()),
         };
         let (key, file) = (shortened(key, KEY_CHARS_MAX), &self.file);
-        self.unknown.push(format!("invalid config key {key}, at {file}:{position}{advice}"));
+        self.unknown.push(format!(
+            "invalid config key {key}, at {file}:{position}{advice}"
+        ));
     }
 
     pub fn wrong(&mut self, position: Position, complaint: String) {
         if self.wrong.len() < COMPLAINTS_MAX {
             let complaint = shortened(complaint, TEXT_CHARS_MAX);
-            self.wrong.push(format!("{complaint}, at {}:{position}", self.file));
+            self.wrong
+                .push(format!("{complaint}, at {}:{position}", self.file));
         }
     }
 
@@ -230,7 +255,10 @@ impl Complaints {
         let members = members.filter(|member| member.value.data != Data::Null);
         let pair = |member: &Member| {
             let path = format!("{path}[{}]", member.key);
-            Some((member.key.clone(), self.scalar(GoType::Text, &path, &member.value)?))
+            Some((
+                member.key.clone(),
+                self.scalar(GoType::Text, &path, &member.value)?,
+            ))
         };
         Some(members.filter_map(pair).collect())
     }
@@ -260,7 +288,11 @@ impl Complaints {
             }
         };
         let mut objects = Vec::new();
-        for (at, item) in items.iter().enumerate().filter(|(_, item)| item.data != Data::Null) {
+        for (at, item) in items
+            .iter()
+            .enumerate()
+            .filter(|(_, item)| item.data != Data::Null)
+        {
             let path = format!("{path}[{at}]");
             match &item.data {
                 Data::Object(_) => objects.push((path, item)),
@@ -291,5 +323,9 @@ fn not_a_map(path: &str, got: &Data) -> String {
 }
 
 pub fn join(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+    if path.is_empty() {
+        key.to_owned()
+    } else {
+        format!("{path}.{key}")
+    }
 }

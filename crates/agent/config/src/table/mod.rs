@@ -80,7 +80,11 @@ mod tests {
             assert_eq!(row.key, row.key.to_lowercase());
             assert!(seen.insert(row.key), "{} twice", row.key);
             assert!(!is_block(row.key), "{} is a key and a block", row.key);
-            assert!(!row.doc.is_empty() && !row.doc.ends_with('.'), "{}", row.key);
+            assert!(
+                !row.doc.is_empty() && !row.doc.ends_with('.'),
+                "{}",
+                row.key
+            );
         }
     }
 
@@ -89,7 +93,11 @@ mod tests {
         for row in rows() {
             for default in [row.default, row.dev_default.unwrap_or_default()] {
                 let parsed = parse(row.kind, default);
-                assert!(default.is_empty() || parsed.is_ok(), "{} = {default:?}", row.key);
+                assert!(
+                    default.is_empty() || parsed.is_ok(),
+                    "{} = {default:?}",
+                    row.key
+                );
             }
         }
     }
@@ -109,7 +117,11 @@ mod tests {
     fn flags_are_unique() {
         let mut flags: Vec<&str> = rows().filter_map(|row| row.flag).collect();
         flags.sort_unstable();
-        assert_eq!(flags.len(), 64, "69 with config-dir, config-file, config-format, dev and hcl");
+        assert_eq!(
+            flags.len(),
+            64,
+            "69 with config-dir, config-file, config-format, dev and hcl"
+        );
         flags.dedup();
         assert_eq!(flags.len(), 64);
     }
@@ -119,7 +131,11 @@ mod tests {
         let asks = |key: &str, value: Json| find(key).unwrap().asks_for_change(&value);
         for (key, quiet, warned) in [
             ("disable_remote_exec", json!(true), json!(false)),
-            ("connect.enable_mesh_gateway_wan_federation", json!(false), json!(true)),
+            (
+                "connect.enable_mesh_gateway_wan_federation",
+                json!(false),
+                json!(true),
+            ),
             ("protocol", json!(2), json!(3)),
             ("ports.grpc_tls", json!(-1), json!(8503)),
             ("xds.update_max_per_second", json!(250), json!(10)),
@@ -136,7 +152,11 @@ mod tests {
         let page = include_str!("../../../../../docs/user/operating.md");
         let (_, after) = page.split_once("A reload applies changes to:\n\n").unwrap();
         let (list, _) = after.split_once("\n\n").unwrap();
-        let names = list.split('`').skip(1).step_by(2).filter(|name| *name != "limits");
+        let names = list
+            .split('`')
+            .skip(1)
+            .step_by(2)
+            .filter(|name| *name != "limits");
         let names = Vec::from_iter(names);
         for row in rows().filter(|row| row.used && row.key != "acl.tokens.initial_management") {
             let key = row.key.trim_start_matches("limits.");
@@ -157,11 +177,15 @@ mod tests {
                     row.key,
                     row.kind,
                     row.default,
-                    row.dev_default.map(|dev| format!(" dev {dev:?}")).unwrap_or_default(),
+                    row.dev_default
+                        .map(|dev| format!(" dev {dev:?}"))
+                        .unwrap_or_default(),
                     row.flag.map(|flag| format!(" -{flag}")).unwrap_or_default(),
                     mark(row.used, " used"),
                     mark(row.reloadable, " reloadable"),
-                    row.alias_of.map(|key| format!(" now {key}")).unwrap_or_default(),
+                    row.alias_of
+                        .map(|key| format!(" now {key}"))
+                        .unwrap_or_default(),
                     match row.guard {
                         Guard::None => "",
                         Guard::Obeyed => " guards",

@@ -104,7 +104,10 @@ impl Row {
     /// Whether a value of a key without effect asks for something that the agent does not do. The
     /// default does not, nor does anything that switches a feature off.
     pub fn asks_for_change(&self, value: &Json) -> bool {
-        let default = parse(self.kind, self.default).ok().flatten().unwrap_or_default();
+        let default = parse(self.kind, self.default)
+            .ok()
+            .flatten()
+            .unwrap_or_default();
         let is_default = *value == default
             || value.as_f64().is_some_and(|number| {
                 Some(number) == default.as_f64() || (number < 0.0 && self.key.starts_with("ports."))
@@ -121,11 +124,17 @@ impl Row {
     }
 
     pub(super) const fn dev(self, default: &'static str) -> Row {
-        Row { dev_default: Some(default), ..self }
+        Row {
+            dev_default: Some(default),
+            ..self
+        }
     }
 
     pub(super) const fn flag(self, flag: &'static str) -> Row {
-        Row { flag: Some(flag), ..self }
+        Row {
+            flag: Some(flag),
+            ..self
+        }
     }
 
     /// For keys without a field that have an effect: rules or other values depend on them.
@@ -140,31 +149,52 @@ impl Row {
 
     /// For fields that are only shown.
     pub(super) const fn no_effect(self) -> Row {
-        Row { used: false, ..self }
+        Row {
+            used: false,
+            ..self
+        }
     }
 
     pub(super) const fn reload(self) -> Row {
-        Row { reloadable: true, ..self }
+        Row {
+            reloadable: true,
+            ..self
+        }
     }
 
     pub(super) const fn now(self, key: &'static str) -> Row {
-        Row { alias_of: Some(key), ..self }
+        Row {
+            alias_of: Some(key),
+            ..self
+        }
     }
 
     pub(super) const fn implies(self, key: &'static str) -> Row {
-        Row { implies: Some(key), ..self }
+        Row {
+            implies: Some(key),
+            ..self
+        }
     }
 
     pub(super) const fn guards(self) -> Row {
-        Row { guard: Guard::Obeyed, ..self }
+        Row {
+            guard: Guard::Obeyed,
+            ..self
+        }
     }
 
     pub(super) const fn refused(self, advice: &'static str) -> Row {
-        Row { guard: Guard::Refused(advice), ..self }
+        Row {
+            guard: Guard::Refused(advice),
+            ..self
+        }
     }
 
     pub(super) const fn idle(self, reason: &'static str) -> Row {
-        Row { guard: Guard::Idle(reason), ..self }
+        Row {
+            guard: Guard::Idle(reason),
+            ..self
+        }
     }
 
     pub(super) const fn one_of(self, choices: &'static str) -> Row {
@@ -219,10 +249,14 @@ pub(super) use settings;
 pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, ValueError> {
     Ok(Some(match kind {
         KeyType::Bool => parse_bool(text).ok_or(ValueError::Malformed)?.into(),
-        KeyType::Int | KeyType::Count | KeyType::Bytes => {
-            text.parse::<i64>().map_err(|_| ValueError::Malformed)?.into()
-        }
-        KeyType::Float => text.parse::<f64>().map_err(|_| ValueError::Malformed)?.into(),
+        KeyType::Int | KeyType::Count | KeyType::Bytes => text
+            .parse::<i64>()
+            .map_err(|_| ValueError::Malformed)?
+            .into(),
+        KeyType::Float => text
+            .parse::<f64>()
+            .map_err(|_| ValueError::Malformed)?
+            .into(),
         _ if text.is_empty() => return Ok(None),
         KeyType::Duration => {
             duration::parse(text)?;

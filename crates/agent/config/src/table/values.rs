@@ -62,7 +62,13 @@ from_setting! {
 
 impl<T: FromSetting> FromSetting for Vec<T> {
     fn from_setting(value: &Json) -> Option<Vec<T>> {
-        Some(value.as_array()?.iter().filter_map(T::from_setting).collect())
+        Some(
+            value
+                .as_array()?
+                .iter()
+                .filter_map(T::from_setting)
+                .collect(),
+        )
     }
 }
 

@@ -37,7 +37,11 @@ pub fn call(
         }
         ("GetInterfaceIPs", [Text(pattern)]) => {
             let found = select("name", pattern, machine, true);
-            text(found.and_then(|found| sorted(found, "type,size")).map(|found| all(&found)))
+            text(
+                found
+                    .and_then(|found| sorted(found, "type,size"))
+                    .map(|found| all(&found)),
+            )
         }
         ("include" | "exclude", [Text(property), Text(value), Addresses(addresses)]) => {
             list(select(property, value, addresses, name == "include"))
@@ -49,17 +53,24 @@ pub fn call(
             list(most.map(|most| addresses.iter().take(most).cloned().collect()))
         }
         ("offset", [Integer(offset), Addresses(addresses)]) => list(after(*offset, addresses)),
-        ("math", [Text(property), Text(value), Addresses(addresses)]) => {
-            list(addresses.iter().map(|address| math(property, value, address)).collect())
-        }
-        ("attr", [Text(name), Addresses(addresses)]) => {
-            text(addresses.first().map_or(Ok(String::new()), |address| property(address, name)))
-        }
+        ("math", [Text(property), Text(value), Addresses(addresses)]) => list(
+            addresses
+                .iter()
+                .map(|address| math(property, value, address))
+                .collect(),
+        ),
+        ("attr", [Text(name), Addresses(addresses)]) => text(
+            addresses
+                .first()
+                .map_or(Ok(String::new()), |address| property(address, name)),
+        ),
         ("attr", [Text(name), Address(address)]) => text(property(address, name)),
         ("join", [Text(_), Text(separator), Addresses(addresses)])
             if separator.len().saturating_mul(addresses.len()) > VALUE_BYTES_MAX =>
         {
-            Some(Err(EvaluationError::ValuesTooLarge { bytes_max: VALUE_BYTES_MAX }))
+            Some(Err(EvaluationError::ValuesTooLarge {
+                bytes_max: VALUE_BYTES_MAX,
+            }))
         }
         ("join", [Text(name), Text(separator), Addresses(addresses)]) => {
             let texts = addresses.iter().map(|address| property(address, name));
@@ -82,7 +93,11 @@ fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, AddressError
             let is_up = address.interface.has(InterfaceFlags::IFF_UP);
             is_private(address) == wants_private && is_forwardable(address) && (is_up || !for_one)
         });
-        let keys = if for_one { "default,type,size" } else { "type,size" };
+        let keys = if for_one {
+            "default,type,size"
+        } else {
+            "type,size"
+        };
         sorted(found.cloned().collect(), keys)
     };
     Some(match name {
@@ -100,19 +115,31 @@ fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, AddressError
 
 /// The addresses on the interface of the default route: that to a gateway for IPv4 if there is one.
 fn default_interfaces(machine: Machine<'_>) -> Addresses {
-    let has_gateway = machine.iter().any(|address| address.interface.has_default_route);
+    let has_gateway = machine
+        .iter()
+        .any(|address| address.interface.has_default_route);
     let is_default = |InterfaceAddress { interface, .. }: &&InterfaceAddress| {
-        if has_gateway { interface.has_default_route } else { interface.has_other_default_route }
+        if has_gateway {
+            interface.has_default_route
+        } else {
+            interface.has_other_default_route
+        }
     };
     machine.iter().filter(is_default).cloned().collect()
 }
 
 fn first(found: &[InterfaceAddress]) -> String {
-    found.first().map(|entry| entry.address.to_string()).unwrap_or_default()
+    found
+        .first()
+        .map(|entry| entry.address.to_string())
+        .unwrap_or_default()
 }
 
 fn all(found: &[InterfaceAddress]) -> String {
-    let texts: Vec<String> = found.iter().map(|entry| entry.address.to_string()).collect();
+    let texts: Vec<String> = found
+        .iter()
+        .map(|entry| entry.address.to_string())
+        .collect();
     texts.join(" ")
 }
 
@@ -129,10 +156,18 @@ fn unique(property: &str, addresses: &[InterfaceAddress]) -> Result<Addresses, A
 
 /// Without the first addresses; a negative offset counts from the end.
 fn after(offset: i64, addresses: &[InterfaceAddress]) -> Result<Addresses, AddressError> {
-    let count =
-        usize::try_from(offset.unsigned_abs()).ok().filter(|count| *count <= addresses.len());
-    let count = count.ok_or(AddressError::OffsetOutOfRange { offset, length: addresses.len() })?;
-    let skipped = if offset < 0 { addresses.len() - count } else { count };
+    let count = usize::try_from(offset.unsigned_abs())
+        .ok()
+        .filter(|count| *count <= addresses.len());
+    let count = count.ok_or(AddressError::OffsetOutOfRange {
+        offset,
+        length: addresses.len(),
+    })?;
+    let skipped = if offset < 0 {
+        addresses.len() - count
+    } else {
+        count
+    };
     Ok(addresses.iter().skip(skipped).cloned().collect())
 }
 
@@ -146,7 +181,10 @@ fn math(
     let lower = property.to_lowercase();
     let mut result = entry.clone();
     if lower == "mask" {
-        let bits = value.parse::<u8>().ok().filter(|bits| *bits <= entry.prefix_bits_max());
+        let bits = value
+            .parse::<u8>()
+            .ok()
+            .filter(|bits| *bits <= entry.prefix_bits_max());
         let bits = bits.ok_or_else(|| AddressError::InvalidPrefixLength(value.to_owned()))?;
         result.address = entry.with_bits(to_bits(entry.address) & !entry.host_mask(bits));
         result.prefix_bits = entry.prefix_bits.min(bits);
@@ -155,7 +193,10 @@ fn math(
     if !matches!(lower.as_str(), "address" | "network") {
         return Err(AddressError::UnknownMathProperty(property.to_owned()));
     }
-    let number = value.parse::<i64>().ok().filter(|_| value.starts_with(['+', '-']));
+    let number = value
+        .parse::<i64>()
+        .ok()
+        .filter(|_| value.starts_with(['+', '-']));
     let number =
         number.filter(|number| entry.address.is_ipv6() || (-(1 << 32)..1 << 32).contains(number));
     let number = number.ok_or_else(|| AddressError::InvalidMathOperand(value.to_owned()))?;
@@ -163,6 +204,13 @@ fn math(
     let added = i128::from(number).cast_unsigned();
     let (bits, hosts) = (to_bits(entry.address), entry.host_mask(entry.prefix_bits));
     let within = (bits & !hosts) | (added & hosts);
-    let sum = if lower == "network" { within } else { bits.wrapping_add(added) };
-    Ok(InterfaceAddress { address: entry.with_bits(sum), ..result })
+    let sum = if lower == "network" {
+        within
+    } else {
+        bits.wrapping_add(added)
+    };
+    Ok(InterfaceAddress {
+        address: entry.with_bits(sum),
+        ..result
+    })
 }

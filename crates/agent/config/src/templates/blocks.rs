@@ -39,12 +39,23 @@ const BLOCKS: &[(u32, &[&str])] = &[
     (3927, &["169.254.0.0/16"]),
     (4038, &["::ffff:0:0/96"]),
     (4193, &["fc00::/7"]),
-    (4291, &["::/128", "::1/128", "fe80::/10", "fec0::/10", "ff00::/8"]),
+    (
+        4291,
+        &["::/128", "::1/128", "fe80::/10", "fec0::/10", "ff00::/8"],
+    ),
     (4380, &["2001::/32"]),
     (4773, &["2001::/23"]),
     (4843, &["2001:10::/28"]),
     (5180, &["2001:200::/48"]),
-    (5735, &["192.0.2.0/24", "198.18.0.0/15", "198.51.100.0/24", "203.0.113.0/24"]),
+    (
+        5735,
+        &[
+            "192.0.2.0/24",
+            "198.18.0.0/15",
+            "198.51.100.0/24",
+            "203.0.113.0/24",
+        ],
+    ),
     (5737, &["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"]),
     (6052, &["64:ff9b::/96"]),
     (6333, &["192.0.0.0/29"]),
@@ -106,17 +117,28 @@ const NOT_FORWARDABLE: &[&str] = &[
 /// No blocks are known for the RFC.
 pub fn of_rfc(number: &str) -> Result<&'static [&'static str], AddressError> {
     let wanted = number.parse::<u32>();
-    let found = BLOCKS.iter().find(|(known, _)| wanted.as_ref() == Ok(known));
+    let found = BLOCKS
+        .iter()
+        .find(|(known, _)| wanted.as_ref() == Ok(known));
     found.map(|(_, blocks)| *blocks).ok_or_else(|| {
-        let known = BLOCKS.iter().map(|(known, _)| known).filter(|known| **known != u32::MAX);
+        let known = BLOCKS
+            .iter()
+            .map(|(known, _)| known)
+            .filter(|known| **known != u32::MAX);
         let known = known.map(ToString::to_string).collect();
-        AddressError::UnknownRfc { number: number.to_owned(), known }
+        AddressError::UnknownRfc {
+            number: number.to_owned(),
+            known,
+        }
     })
 }
 
 /// Whether one of the blocks has the address, with all of its network.
 pub fn contain(blocks: &[&str], entry: &InterfaceAddress) -> bool {
-    blocks.iter().filter_map(|block| block.parse().ok()).any(|block| contains(block, entry))
+    blocks
+        .iter()
+        .filter_map(|block| block.parse().ok())
+        .any(|block| contains(block, entry))
 }
 
 /// Whether a network has the address, with all of the address's own network.

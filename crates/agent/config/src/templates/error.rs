@@ -65,7 +65,10 @@ pub enum SyntaxError {
     #[error("the function {name:?} is not known: write {known:?}")]
     MisspelledFunction { name: String, known: &'static str },
     #[error("the function {name:?} is not known; choose from {}", .known.join(", "))]
-    UnknownFunction { name: String, known: Vec<&'static str> },
+    UnknownFunction {
+        name: String,
+        known: Vec<&'static str>,
+    },
 }
 
 /// The template fails while it runs. Values are held as they print.
@@ -92,18 +95,30 @@ pub enum EvaluationError {
     #[error("{0:?} has no value yet: set it with \":=\"")]
     UndeclaredAssignment(String),
     #[error("{type_name:?} has no field \".{field}\"")]
-    UnknownField { type_name: &'static str, field: String },
+    UnknownField {
+        type_name: &'static str,
+        field: String,
+    },
 
     #[error("{0:?} is not a function: it takes no arguments")]
     NotAFunction(String),
     #[error("{function:?} does not take {given}; use it as in \"{{{{ {example} }}}}\"")]
-    WrongArguments { function: String, given: String, example: &'static str },
+    WrongArguments {
+        function: String,
+        given: String,
+        example: &'static str,
+    },
     #[error("\"range\" needs addresses, not {0:?}")]
     RangeWithoutAddresses(String),
     #[error(
         "{left:?} and {right:?} cannot be compared: one is {left_type}, the other {right_type}"
     )]
-    Incomparable { left: String, right: String, left_type: &'static str, right_type: &'static str },
+    Incomparable {
+        left: String,
+        right: String,
+        left_type: &'static str,
+        right_type: &'static str,
+    },
     #[error("there is no element {index}: the list has {length}, counted from 0")]
     IndexOutOfRange { index: i64, length: usize },
     #[error("\"slice\" needs numbers, not {0:?}")]
@@ -147,7 +162,11 @@ pub enum AddressError {
         "the prefix of {address} has at most {bits_max} bits, not {bits}: include a type of \
          addresses first"
     )]
-    PrefixTooLong { address: IpAddr, bits: u8, bits_max: u8 },
+    PrefixTooLong {
+        address: IpAddr,
+        bits: u8,
+        bits_max: u8,
+    },
 
     #[error(
         "addresses cannot be sorted by {0:?}; use address, default, name, port, private, size or \

@@ -58,7 +58,9 @@ enum Flow {
 impl Run<'_> {
     fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<Flow, EvaluationError> {
         if self.depth == DEPTH_MAX {
-            return Err(EvaluationError::BlocksTooDeep { depth_max: DEPTH_MAX });
+            return Err(EvaluationError::BlocksTooDeep {
+                depth_max: DEPTH_MAX,
+            });
         }
         self.depth += 1;
         let outer = self.variables.len();
@@ -90,7 +92,9 @@ impl Run<'_> {
 
     fn print(&mut self, text: &str) -> Result<Flow, EvaluationError> {
         if self.output.len() + text.len() > OUTPUT_BYTES_MAX {
-            return Err(EvaluationError::OutputTooLong { bytes_max: OUTPUT_BYTES_MAX });
+            return Err(EvaluationError::OutputTooLong {
+                bytes_max: OUTPUT_BYTES_MAX,
+            });
         }
         self.output.push_str(text);
         Ok(Flow::Next)
@@ -175,7 +179,9 @@ impl Run<'_> {
     fn step(&mut self) -> Result<(), EvaluationError> {
         self.steps += 1;
         if self.steps > STEPS_MAX {
-            return Err(EvaluationError::TooManySteps { steps_max: STEPS_MAX });
+            return Err(EvaluationError::TooManySteps {
+                steps_max: STEPS_MAX,
+            });
         }
         Ok(())
     }
@@ -184,14 +190,22 @@ impl Run<'_> {
     fn counted(&mut self, value: Value) -> Result<Value, EvaluationError> {
         self.value_bytes = self.value_bytes.saturating_add(value.bytes());
         if self.value_bytes > VALUE_BYTES_MAX {
-            return Err(EvaluationError::ValuesTooLarge { bytes_max: VALUE_BYTES_MAX });
+            return Err(EvaluationError::ValuesTooLarge {
+                bytes_max: VALUE_BYTES_MAX,
+            });
         }
         Ok(value)
     }
 
     fn assign(&mut self, name: &str, value: Value) -> Result<(), EvaluationError> {
-        let found = self.variables.iter_mut().rev().find(|(variable, _)| variable == name);
-        found.ok_or_else(|| EvaluationError::UndeclaredAssignment(name.to_owned()))?.1 = value;
+        let found = self
+            .variables
+            .iter_mut()
+            .rev()
+            .find(|(variable, _)| variable == name);
+        found
+            .ok_or_else(|| EvaluationError::UndeclaredAssignment(name.to_owned()))?
+            .1 = value;
         Ok(())
     }
 
@@ -211,13 +225,18 @@ impl Run<'_> {
         for argument in arguments {
             let value = self.operand(argument, dot, Vec::new())?;
             // These two stop at the argument that decides.
-            if matches!((function, value.is_true()), (Some("and"), false) | (Some("or"), true)) {
+            if matches!(
+                (function, value.is_true()),
+                (Some("and"), false) | (Some("or"), true)
+            ) {
                 return Ok(value);
             }
             values.push(value);
         }
         values.extend(last);
-        let Some(name) = function else { return self.operand(first, dot, values) };
+        let Some(name) = function else {
+            return self.operand(first, dot, values);
+        };
         self.counted(functions::call(name, values, self.machine)?)
     }
 
@@ -232,8 +251,15 @@ impl Run<'_> {
             Base::Literal(value) => value.clone(),
             Base::Dot => dot.clone(),
             Base::Variable(name) => {
-                let found = self.variables.iter().rev().find(|(variable, _)| variable == name);
-                found.ok_or_else(|| EvaluationError::UndefinedVariable(name.clone()))?.1.clone()
+                let found = self
+                    .variables
+                    .iter()
+                    .rev()
+                    .find(|(variable, _)| variable == name);
+                found
+                    .ok_or_else(|| EvaluationError::UndefinedVariable(name.clone()))?
+                    .1
+                    .clone()
             }
             Base::Function(name) => functions::call(name, Vec::new(), self.machine)?,
             Base::Pipeline(pipeline) => {

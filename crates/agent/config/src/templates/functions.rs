@@ -27,7 +27,10 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("include", "GetAllInterfaces | include \"name\" \"^eth\""),
     ("exclude", "GetAllInterfaces | exclude \"type\" \"IPv6\""),
     ("sort", "GetAllInterfaces | sort \"name,-address\""),
-    ("unique", "GetAllInterfaces | sort \"name\" | unique \"name\""),
+    (
+        "unique",
+        "GetAllInterfaces | sort \"name\" | unique \"name\"",
+    ),
     ("limit", "GetAllInterfaces | limit 1"),
     ("offset", "GetAllInterfaces | offset 1"),
     ("math", "GetAllInterfaces | math \"network\" \"+1\""),
@@ -57,7 +60,9 @@ pub fn is_known(name: &str) -> bool {
 }
 
 pub fn unknown(name: String) -> SyntaxError {
-    let similar = FUNCTIONS.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name));
+    let similar = FUNCTIONS
+        .iter()
+        .find(|(known, _)| known.eq_ignore_ascii_case(&name));
     if let Some((known, _)) = similar {
         return SyntaxError::MisspelledFunction { name, known };
     }
@@ -65,7 +70,10 @@ pub fn unknown(name: String) -> SyntaxError {
     let is_source = name.starts_with(char::is_uppercase);
     let known = FUNCTIONS.iter().map(|(known, _)| *known);
     let known = known.filter(|known| known.starts_with("Get") == is_source);
-    SyntaxError::UnknownFunction { name, known: known.collect() }
+    SyntaxError::UnknownFunction {
+        name,
+        known: known.collect(),
+    }
 }
 
 /// # Errors
@@ -82,8 +90,14 @@ pub fn call(
         ("and" | "or", [_, ..]) => arguments.into_iter().next_back().unwrap_or(Value::Nil),
         ("not", [value]) => Value::Bool(!value.is_true()),
         ("eq", [first, others @ ..]) if !others.is_empty() => {
-            let equals = others.iter().map(|other| Ok(compare(first, other)?.is_eq()));
-            Value::Bool(equals.collect::<Result<Vec<bool>, EvaluationError>>()?.contains(&true))
+            let equals = others
+                .iter()
+                .map(|other| Ok(compare(first, other)?.is_eq()));
+            Value::Bool(
+                equals
+                    .collect::<Result<Vec<bool>, EvaluationError>>()?
+                    .contains(&true),
+            )
         }
         ("ne", [a, b]) => Value::Bool(compare(a, b)?.is_ne()),
         ("lt", [a, b]) => Value::Bool(compare(a, b)?.is_lt()),
@@ -94,8 +108,10 @@ pub fn call(
         ("len", [Value::Text(text)]) => count(text.len()),
         ("index", [Value::Addresses(all), Value::Integer(at)]) => {
             let address = usize::try_from(*at).ok().and_then(|at| all.get(at));
-            let address = address
-                .ok_or(EvaluationError::IndexOutOfRange { index: *at, length: all.len() })?;
+            let address = address.ok_or(EvaluationError::IndexOutOfRange {
+                index: *at,
+                length: all.len(),
+            })?;
             Value::Address(Box::new(address.clone()))
         }
         ("slice", [Value::Addresses(all), bounds @ ..]) => {
@@ -104,7 +120,10 @@ pub fn call(
         }
         ("slice", [Value::Text(text), bounds @ ..]) => {
             let part = text.get(slice(bounds, text.len())?);
-            Value::Text(part.ok_or(EvaluationError::SliceInsideCharacter)?.to_owned())
+            Value::Text(
+                part.ok_or(EvaluationError::SliceInsideCharacter)?
+                    .to_owned(),
+            )
         }
         ("print", values) => Value::Text(printf::print(values)),
         ("println", values) => {
@@ -115,10 +134,17 @@ pub fn call(
             Value::Text(printf::printf(format, values)?)
         }
         ("html", values) => {
-            let replaced =
-                [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&#34;"), ('\'', "&#39;")];
+            let replaced = [
+                ('&', "&amp;"),
+                ('<', "&lt;"),
+                ('>', "&gt;"),
+                ('"', "&#34;"),
+                ('\'', "&#39;"),
+            ];
             let text = printf::print(values);
-            let text = replaced.iter().fold(text, |text, (from, to)| text.replace(*from, to));
+            let text = replaced
+                .iter()
+                .fold(text, |text, (from, to)| text.replace(*from, to));
             Value::Text(text)
         }
         ("urlquery", values) => Value::Text(escape_query(&printf::print(values))),
@@ -138,8 +164,16 @@ fn misuse(name: &str, arguments: &[Value]) -> EvaluationError {
             value => format!("{:?}", value.to_string()),
         })
         .collect();
-    let given = if given.is_empty() { "nothing".to_owned() } else { given.join(", ") };
-    EvaluationError::WrongArguments { function: name.to_owned(), given, example }
+    let given = if given.is_empty() {
+        "nothing".to_owned()
+    } else {
+        given.join(", ")
+    };
+    EvaluationError::WrongArguments {
+        function: name.to_owned(),
+        given,
+        example,
+    }
 }
 
 /// A field or method of a value.

@@ -57,7 +57,9 @@ pub fn split(template: &str) -> Result<Vec<Piece>, SyntaxError> {
         if !text.is_empty() {
             pieces.push(Piece::Text(text.to_owned()));
         }
-        let Some(action) = trimmed.or(action) else { return Ok(pieces) };
+        let Some(action) = trimmed.or(action) else {
+            return Ok(pieces);
+        };
         let (action, is_comment) = without_comment(action)?;
         let tokens;
         (tokens, rest, trims) = tokens_of(action)?;
@@ -72,8 +74,12 @@ pub fn split(template: &str) -> Result<Vec<Piece>, SyntaxError> {
 
 /// An action after its comment, and whether it has one.
 fn without_comment(action: &str) -> Result<(&str, bool), SyntaxError> {
-    let Some(comment) = action.trim_start().strip_prefix("/*") else { return Ok((action, false)) };
-    let (_, after) = comment.split_once("*/").ok_or(SyntaxError::UnclosedComment)?;
+    let Some(comment) = action.trim_start().strip_prefix("/*") else {
+        return Ok((action, false));
+    };
+    let (_, after) = comment
+        .split_once("*/")
+        .ok_or(SyntaxError::UnclosedComment)?;
     Ok((after, true))
 }
 
@@ -138,19 +144,24 @@ fn is_of_word(character: char) -> bool {
 }
 
 pub fn split_while(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
-    let end = text.find(|character| !belongs(character)).unwrap_or(text.len());
+    let end = text
+        .find(|character| !belongs(character))
+        .unwrap_or(text.len());
     text.split_at_checked(end).unwrap_or((text, ""))
 }
 
 /// A whole number, as Go writes it: `12`, `-3`, `0x1f`, `0o17`, `017`, `0b11`, `1_000`.
 fn number(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
-    let (digits, after) =
-        split_while(text, |character| is_of_word(character) || "+-.".contains(character));
+    let (digits, after) = split_while(text, |character| {
+        is_of_word(character) || "+-.".contains(character)
+    });
     let unsigned = digits.strip_prefix(['+', '-']).unwrap_or(digits);
     let unsigned = unsigned.replace('_', "").to_lowercase();
     let bases = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)];
     let based = bases.iter().find_map(|(prefix, base)| {
-        let digits = unsigned.strip_prefix(prefix).filter(|digits| !digits.is_empty())?;
+        let digits = unsigned
+            .strip_prefix(prefix)
+            .filter(|digits| !digits.is_empty())?;
         Some((digits, *base))
     });
     let (unsigned, base) = based.unwrap_or((&unsigned, 10));
@@ -193,7 +204,11 @@ fn escaped(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Result<(), Sy
     };
     let unknown = || SyntaxError::UnknownEscape(kind);
     if length == 0 {
-        bytes.push(if kind == '\'' { b'\'' } else { unescape(kind).ok_or_else(unknown)? });
+        bytes.push(if kind == '\'' {
+            b'\''
+        } else {
+            unescape(kind).ok_or_else(unknown)?
+        });
         return Ok(());
     }
     let mut digits: String = rest.by_ref().take(length).collect();

@@ -44,15 +44,24 @@ pub struct Expanded {
 /// The template is not valid, or does not fit the machine.
 pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, TemplateError> {
     if !is_template(text) {
-        return Ok(Expanded { text: text.to_owned(), lacks_word: false });
+        return Ok(Expanded {
+            text: text.to_owned(),
+            lacks_word: false,
+        });
     }
     if text.len() > TEMPLATE_BYTES_MAX {
-        return Err(SyntaxError::TooLong { bytes_max: TEMPLATE_BYTES_MAX }.into());
+        return Err(SyntaxError::TooLong {
+            bytes_max: TEMPLATE_BYTES_MAX,
+        }
+        .into());
     }
     let printed = evaluate::evaluate(&parser::parse(text)?, machine)?;
     let is_nothing = |word: &str| word.chars().all(|symbol| symbol == NOTHING);
     let lacks_word = printed.split_whitespace().any(is_nothing);
-    Ok(Expanded { text: printed.replace(NOTHING, ""), lacks_word })
+    Ok(Expanded {
+        text: printed.replace(NOTHING, ""),
+        lacks_word,
+    })
 }
 
 /// Stands in the output where a `{{ .. }}` prints nothing. No address has this character.
@@ -61,11 +70,23 @@ const NOTHING: char = '\0';
 /// Says that a template, or a part of it, finds no address, and what there is to find.
 pub fn finds_nothing(what: &str, text: &str, machine: &[InterfaceAddress]) -> String {
     let shown = machine.iter().take(SHOWN_MAX).map(|address| {
-        let state = if address.interface.has(InterfaceFlags::IFF_UP) { "" } else { " (down)" };
-        format!("{} {}{state}", address.interface.name, address.with_prefix())
+        let state = if address.interface.has(InterfaceFlags::IFF_UP) {
+            ""
+        } else {
+            " (down)"
+        };
+        format!(
+            "{} {}{state}",
+            address.interface.name,
+            address.with_prefix()
+        )
     });
     let mut shown: Vec<String> = shown.collect();
-    if let Some(more) = machine.len().checked_sub(SHOWN_MAX).filter(|more| *more > 0) {
+    if let Some(more) = machine
+        .len()
+        .checked_sub(SHOWN_MAX)
+        .filter(|more| *more > 0)
+    {
         shown.push(format!("and {more} more"));
     }
     let is_default = |address: &InterfaceAddress| {
@@ -74,7 +95,11 @@ pub fn finds_nothing(what: &str, text: &str, machine: &[InterfaceAddress]) -> St
     if text.contains("GetDefaultInterfaces") && !machine.iter().any(is_default) {
         shown.push("no default route".to_owned());
     }
-    let has = if shown.is_empty() { "no addresses".to_owned() } else { shown.join(", ") };
+    let has = if shown.is_empty() {
+        "no addresses".to_owned()
+    } else {
+        shown.join(", ")
+    };
     format!(
         "{what} {text:?} finds no address. This machine has {has}. Correct the \
          template, or start the agent when the interface has its address"

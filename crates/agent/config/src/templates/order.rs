@@ -50,9 +50,13 @@ type Order = fn(&InterfaceAddress, &InterfaceAddress) -> Ordering;
 
 fn order(key: &str) -> Result<Order, AddressError> {
     Ok(match key {
-        "address" => {
-            |a, b| if is_same_type(a, b) { a.address.cmp(&b.address) } else { Ordering::Equal }
-        }
+        "address" => |a, b| {
+            if is_same_type(a, b) {
+                a.address.cmp(&b.address)
+            } else {
+                Ordering::Equal
+            }
+        },
         // Larger networks first.
         "size" => |a, b| match is_same_type(a, b) {
             true => a.prefix_bits.cmp(&b.prefix_bits),
@@ -60,7 +64,11 @@ fn order(key: &str) -> Result<Order, AddressError> {
         },
         "type" => |a, b| a.address.is_ipv6().cmp(&b.address.is_ipv6()),
         "name" => |a, b| a.interface.name.cmp(&b.interface.name),
-        "default" => |a, b| b.interface.has_default_route.cmp(&a.interface.has_default_route),
+        "default" => |a, b| {
+            b.interface
+                .has_default_route
+                .cmp(&a.interface.has_default_route)
+        },
         "private" => |a, b| (is_private(b) && is_same_type(a, b)).cmp(&is_private(a)),
         // An interface's address has none.
         "port" => |_, _| Ordering::Equal,

@@ -81,10 +81,16 @@ pub enum Base {
 /// # Errors
 /// The template is not valid, or deeper than any that people write.
 pub fn parse(template: &str) -> Result<Template, SyntaxError> {
-    let mut parser =
-        Parser { pieces: split(template)?.into_iter(), named: HashMap::new(), depth: 0 };
+    let mut parser = Parser {
+        pieces: split(template)?.into_iter(),
+        named: HashMap::new(),
+        depth: 0,
+    };
     match parser.nodes()? {
-        (nodes, Ending::Text) => Ok(Template { nodes, named: parser.named }),
+        (nodes, Ending::Text) => Ok(Template {
+            nodes,
+            named: parser.named,
+        }),
         (_, Ending::End) => Err(SyntaxError::UnmatchedEnd),
         (_, Ending::Else(_)) => Err(SyntaxError::UnmatchedElse),
     }
@@ -111,17 +117,24 @@ impl Parser {
     fn nodes(&mut self) -> Result<(Vec<Node>, Ending), SyntaxError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(SyntaxError::BlocksTooDeep { depth_max: DEPTH_MAX });
+            return Err(SyntaxError::BlocksTooDeep {
+                depth_max: DEPTH_MAX,
+            });
         }
         let mut nodes = Vec::new();
         let ending = loop {
-            let Some(piece) = self.pieces.next() else { break Ending::Text };
+            let Some(piece) = self.pieces.next() else {
+                break Ending::Text;
+            };
             let mut tokens = match piece {
                 Piece::Text(text) => {
                     nodes.push(Node::Text(text));
                     continue;
                 }
-                Piece::Action(tokens) => Tokens { rest: tokens.into_iter().peekable(), depth: 0 },
+                Piece::Action(tokens) => Tokens {
+                    rest: tokens.into_iter().peekable(),
+                    depth: 0,
+                },
             };
             match tokens.keyword() {
                 Some("end") => break Ending::End,
@@ -140,7 +153,11 @@ impl Parser {
                 Some("template") => {
                     let name = tokens.name()?;
                     let is_alone = tokens.rest.peek().is_none();
-                    let value = if is_alone { None } else { Some(tokens.whole_pipeline()?) };
+                    let value = if is_alone {
+                        None
+                    } else {
+                        Some(tokens.whole_pipeline()?)
+                    };
                     nodes.push(Node::Template(name, value));
                 }
                 Some("break") => nodes.push(Node::Break),
@@ -175,7 +192,12 @@ impl Parser {
             },
             Ending::Text => return Err(SyntaxError::UnclosedBlock),
         };
-        Ok(Node::Branch(Branch { kind, condition, nodes, otherwise }))
+        Ok(Node::Branch(Branch {
+            kind,
+            condition,
+            nodes,
+            otherwise,
+        }))
     }
 
     fn define(&mut self, name: String) -> Result<(), SyntaxError> {
@@ -193,8 +215,9 @@ impl Parser {
     }
 }
 
-const KEYWORDS: [&str; 10] =
-    ["end", "else", "if", "with", "range", "define", "block", "template", "break", "continue"];
+const KEYWORDS: [&str; 10] = [
+    "end", "else", "if", "with", "range", "define", "block", "template", "break", "continue",
+];
 
 /// The tokens of an action that are still to be parsed.
 struct Tokens {
@@ -206,8 +229,12 @@ struct Tokens {
 impl Tokens {
     /// Takes the first word if it is a keyword.
     fn keyword(&mut self) -> Option<&'static str> {
-        let TokenKind::Word(word) = &self.rest.peek()?.kind else { return None };
-        let keyword = KEYWORDS.into_iter().find(|keyword| *keyword == word.as_str())?;
+        let TokenKind::Word(word) = &self.rest.peek()?.kind else {
+            return None;
+        };
+        let keyword = KEYWORDS
+            .into_iter()
+            .find(|keyword| *keyword == word.as_str())?;
         self.rest.next();
         Some(keyword)
     }
@@ -245,8 +272,16 @@ impl Tokens {
                 arguments.push(argument);
             }
             commands.push(Command { first, arguments });
-            if self.rest.next_if(|token| token.kind == TokenKind::Sign("|")).is_none() {
-                return Ok(Pipeline { variables, declares, commands });
+            if self
+                .rest
+                .next_if(|token| token.kind == TokenKind::Sign("|"))
+                .is_none()
+            {
+                return Ok(Pipeline {
+                    variables,
+                    declares,
+                    commands,
+                });
             }
         }
     }
@@ -255,7 +290,11 @@ impl Tokens {
     fn variables(&mut self) -> (Vec<String>, bool) {
         let mut ahead = self.rest.clone();
         let mut variables = Vec::new();
-        while let Some(Token { kind: TokenKind::Variable(name), .. }) = ahead.next() {
+        while let Some(Token {
+            kind: TokenKind::Variable(name),
+            ..
+        }) = ahead.next()
+        {
             variables.push(name);
             match ahead.next().map(|token| token.kind) {
                 Some(TokenKind::Sign(",")) => {}
@@ -273,7 +312,9 @@ impl Tokens {
     fn operand(&mut self) -> Result<Option<Operand>, SyntaxError> {
         let is_operand =
             |token: &Token| !matches!(token.kind, TokenKind::Sign(")" | "|" | "," | ":=" | "="));
-        let Some(token) = self.rest.next_if(is_operand) else { return Ok(None) };
+        let Some(token) = self.rest.next_if(is_operand) else {
+            return Ok(None);
+        };
         let mut fields = Vec::new();
         let base = match token.kind {
             TokenKind::Literal(value) => Base::Literal(value),
@@ -287,18 +328,26 @@ impl Tokens {
             TokenKind::Sign("(") => {
                 self.depth += 1;
                 if self.depth > DEPTH_MAX {
-                    return Err(SyntaxError::ParenthesesTooDeep { depth_max: DEPTH_MAX });
+                    return Err(SyntaxError::ParenthesesTooDeep {
+                        depth_max: DEPTH_MAX,
+                    });
                 }
                 let pipeline = self.pipeline()?;
-                let closing = self.rest.next_if(|token| token.kind == TokenKind::Sign(")"));
+                let closing = self
+                    .rest
+                    .next_if(|token| token.kind == TokenKind::Sign(")"));
                 closing.ok_or(SyntaxError::UnclosedParenthesis)?;
                 self.depth -= 1;
                 Base::Pipeline(Box::new(pipeline))
             }
             _ => Base::Dot,
         };
-        while let Some(Token { kind: TokenKind::Field(name), .. }) =
-            self.rest.next_if(|token| !token.is_apart && matches!(token.kind, TokenKind::Field(_)))
+        while let Some(Token {
+            kind: TokenKind::Field(name),
+            ..
+        }) = self
+            .rest
+            .next_if(|token| !token.is_apart && matches!(token.kind, TokenKind::Field(_)))
         {
             fields.push(name);
         }

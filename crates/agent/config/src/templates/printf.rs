@@ -42,7 +42,10 @@ pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError>
         let mut characters = rest.chars();
         let verb = characters.next();
         rest = characters.as_str();
-        match (verb, verb.filter(|verb| *verb != '%').and_then(|_| values.next())) {
+        match (
+            verb,
+            verb.filter(|verb| *verb != '%').and_then(|_| values.next()),
+        ) {
             (None, _) => text.push_str("%!(NOVERB)"),
             (Some('%'), _) => text.push('%'),
             (Some(verb), None) => text.push_str(&format!("%!{verb}(MISSING)")),
@@ -50,7 +53,9 @@ pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError>
         }
     }
     text.push_str(rest);
-    let extra: Vec<String> = values.map(|value| format!("{}={value}", value.type_name())).collect();
+    let extra: Vec<String> = values
+        .map(|value| format!("{}={value}", value.type_name()))
+        .collect();
     if !extra.is_empty() {
         text.push_str(&format!("%!(EXTRA {})", extra.join(", ")));
     }
@@ -61,9 +66,17 @@ pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError>
 fn parse(text: &str) -> Result<(Directive<'_>, &str), EvaluationError> {
     let (flags, rest) = split_while(text, |flag| "+-# 0".contains(flag));
     let (width, rest) = leading_number(rest)?;
-    let (precision, rest) =
-        rest.strip_prefix('.').map_or(Ok((usize::MAX, rest)), leading_number)?;
-    Ok((Directive { flags, width, precision }, rest))
+    let (precision, rest) = rest
+        .strip_prefix('.')
+        .map_or(Ok((usize::MAX, rest)), leading_number)?;
+    Ok((
+        Directive {
+            flags,
+            width,
+            precision,
+        },
+        rest,
+    ))
 }
 
 fn leading_number(text: &str) -> Result<(usize, &str), EvaluationError> {
@@ -82,7 +95,11 @@ fn leading_number(text: &str) -> Result<(usize, &str), EvaluationError> {
 impl Directive<'_> {
     fn apply(&self, verb: char, value: &Value) -> String {
         let has = |flag: char| self.flags.contains(flag);
-        let sign = if matches!(value, Value::Integer(..0)) { "-" } else { "" };
+        let sign = if matches!(value, Value::Integer(..0)) {
+            "-"
+        } else {
+            ""
+        };
         let shown = match (verb, value) {
             ('T', value) => value.type_name().to_owned(),
             ('d' | 'v', Value::Integer(_)) | ('t', Value::Bool(_)) => value.to_string(),

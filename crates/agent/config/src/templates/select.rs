@@ -36,8 +36,9 @@ pub fn select(
         "rfc" => values.split('|').map(rfc).collect::<Result<_, _>>()?,
         _ => return Err(AddressError::UnknownSelector(property.to_owned())),
     };
-    let selected =
-        tests.iter().flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));
+    let selected = tests
+        .iter()
+        .flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));
     Ok(selected.cloned().collect())
 }
 
@@ -45,12 +46,21 @@ pub fn select(
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 fn pattern(values: &str, shown: fn(&InterfaceAddress) -> String) -> Result<Test, AddressError> {
-    let pattern = RegexBuilder::new(values).size_limit(PATTERN_BYTES_MAX).build();
+    let pattern = RegexBuilder::new(values)
+        .size_limit(PATTERN_BYTES_MAX)
+        .build();
     let pattern = pattern.map_err(|error| {
         // The last line says what is wrong; those before show where.
         let message = error.to_string();
-        let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        AddressError::InvalidPattern { pattern: values.to_owned(), reason: reason.to_owned() }
+        let reason = message
+            .lines()
+            .last()
+            .unwrap_or_default()
+            .trim_start_matches("error: ");
+        AddressError::InvalidPattern {
+            pattern: values.to_owned(),
+            reason: reason.to_owned(),
+        }
     })?;
     Ok(Box::new(move |entry| pattern.is_match(&shown(entry))))
 }
@@ -99,7 +109,10 @@ fn types(values: &str, includes: bool) -> Result<Test, AddressError> {
             _ => return Err(AddressError::UnknownType(name.to_owned())),
         })
     };
-    let types = values.split('|').map(parse).collect::<Result<Vec<_>, _>>()?;
+    let types = values
+        .split('|')
+        .map(parse)
+        .collect::<Result<Vec<_>, _>>()?;
     Ok(Box::new(move |entry| match includes {
         true => types.iter().any(|has| has(&entry.address)),
         false => types.iter().all(|has| has(&entry.address)),
@@ -109,7 +122,10 @@ fn types(values: &str, includes: bool) -> Result<Test, AddressError> {
 fn size(value: &str, addresses: &[InterfaceAddress]) -> Result<Test, AddressError> {
     let bits = value.parse::<u8>();
     let bits = bits.map_err(|_| AddressError::InvalidPrefixLength(value.to_owned()))?;
-    if let Some(other) = addresses.iter().find(|entry| bits > entry.prefix_bits_max()) {
+    if let Some(other) = addresses
+        .iter()
+        .find(|entry| bits > entry.prefix_bits_max())
+    {
         return Err(AddressError::PrefixTooLong {
             address: other.address,
             bits,

@@ -6,7 +6,9 @@ use super::*;
 use crate::environment::testing::on;
 
 fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<String, String> {
-    super::expand(text, machine).map(|expanded| expanded.text).map_err(|why| why.to_string())
+    super::expand(text, machine)
+        .map(|expanded| expanded.text)
+        .map_err(|why| why.to_string())
 }
 
 /// A server with a second floating address, two interfaces in one network, a VPN, a tunnel, and
@@ -32,7 +34,10 @@ fn machine() -> Vec<InterfaceAddress> {
     let complete = |(name, address)| {
         let mut entry = on(name, address);
         entry.interface.has_default_route = name == "eth0";
-        entry.interface.flags.set(InterfaceFlags::IFF_UP, name != "docker0");
+        entry
+            .interface
+            .flags
+            .set(InterfaceFlags::IFF_UP, name != "docker0");
         entry
     };
     addresses.into_iter().map(complete).collect()
@@ -41,10 +46,15 @@ fn machine() -> Vec<InterfaceAddress> {
 #[test]
 fn templates_find_what_consul_finds() {
     let recorded = include_str!("../../testdata/templates.txt");
-    let mut lines = recorded.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let mut lines = recorded
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut count = 0;
     while let Some(template) = lines.next() {
-        let expected = lines.next().and_then(|line| line.strip_prefix('=')).unwrap();
+        let expected = lines
+            .next()
+            .and_then(|line| line.strip_prefix('='))
+            .unwrap();
         let found = expand(template, &machine());
         assert_eq!(found.as_deref(), Ok(expected.trim_start()), "{template}");
         count += 1;
@@ -56,13 +66,22 @@ fn templates_find_what_consul_finds() {
 #[test]
 fn templates_have_the_syntax_and_operations_of_later_versions() {
     let cases = [
-        ("{{ GetDefaultInterfaces | math \"mask\" \"16\" | attr \"string\" }}", "10.44.0.0/16"),
-        ("{{ GetDefaultInterfaces | math \"mask\" \"30\" | attr \"string\" }}", "10.44.1.4/24"),
+        (
+            "{{ GetDefaultInterfaces | math \"mask\" \"16\" | attr \"string\" }}",
+            "10.44.0.0/16",
+        ),
+        (
+            "{{ GetDefaultInterfaces | math \"mask\" \"30\" | attr \"string\" }}",
+            "10.44.1.4/24",
+        ),
         (
             "{{ with GetInterfaceIP \"x\" }}{{ else with GetInterfaceIP \"wg0\" }}{{ . }}{{ end }}",
             "10.90.0.5",
         ),
-        ("{{ range GetAllInterfaces }}{{ .Name }}{{ break }}{{ end }}", "lo"),
+        (
+            "{{ range GetAllInterfaces }}{{ .Name }}{{ break }}{{ end }}",
+            "lo",
+        ),
         (
             "{{ range . }}{{ if ne .Name \"wg0\" }}{{ continue }}{{ end }}{{ .Type }}{{ end }}",
             "IPv4",
@@ -72,7 +91,11 @@ fn templates_have_the_syntax_and_operations_of_later_versions() {
         ("no template { { }} 10.1.1.1", "no template { { }} 10.1.1.1"),
     ];
     for (template, expected) in cases {
-        assert_eq!(expand(template, &machine()).as_deref(), Ok(expected), "{template}");
+        assert_eq!(
+            expand(template, &machine()).as_deref(),
+            Ok(expected),
+            "{template}"
+        );
     }
 }
 
@@ -80,10 +103,19 @@ fn templates_have_the_syntax_and_operations_of_later_versions() {
 fn a_template_that_finds_nothing_between_others_is_noticed() {
     for (template, expected) in [
         ("10.1.1.1 {{ GetInterfaceIP \"x\" }}", true),
-        ("{{ GetInterfaceIP \"x\" }} {{ GetInterfaceIP \"wg0\" }}", true),
+        (
+            "{{ GetInterfaceIP \"x\" }} {{ GetInterfaceIP \"wg0\" }}",
+            true,
+        ),
         // One or the other.
-        ("{{ GetInterfaceIP \"x\" }}{{ GetInterfaceIP \"wg0\" }}", false),
-        ("10.1.1.1 {{ with GetInterfaceIP \"x\" }}{{ . }}{{ end }}", false),
+        (
+            "{{ GetInterfaceIP \"x\" }}{{ GetInterfaceIP \"wg0\" }}",
+            false,
+        ),
+        (
+            "10.1.1.1 {{ with GetInterfaceIP \"x\" }}{{ . }}{{ end }}",
+            false,
+        ),
         ("{{ $own := GetInterfaceIP \"wg0\" }} {{ $own }}", false),
     ] {
         let found = super::expand(template, &machine()).unwrap();
@@ -96,31 +128,82 @@ fn mistakes_are_named() {
     let cases = [
         ("{{ GetPrivateIP", "\"{{\" has no \"}}\""),
         ("{{ }}", "is empty"),
-        ("{{ Nonsense }}", "the function \"Nonsense\" is not known; choose from GetAllInterfaces,"),
+        (
+            "{{ Nonsense }}",
+            "the function \"Nonsense\" is not known; choose from GetAllInterfaces,",
+        ),
         ("{{ getprivateip }}", "write \"GetPrivateIP\""),
-        ("{{ GetPrivateIP | attr \"address\" }}", "use it as in \"{{ GetAllInterfaces | attr"),
-        ("{{ GetInterfaceIP }}", "\"GetInterfaceIP\" does not take nothing; use it as in"),
+        (
+            "{{ GetPrivateIP | attr \"address\" }}",
+            "use it as in \"{{ GetAllInterfaces | attr",
+        ),
+        (
+            "{{ GetInterfaceIP }}",
+            "\"GetInterfaceIP\" does not take nothing; use it as in",
+        ),
         ("{{ GetInterfaceIP \"eth0 }}", "a quote is not closed"),
         ("{{ GetInterfaceIP 'eth0' }}", "double quotes"),
         ("{{ GetInterfaceIP “eth0” }}", "\"“\" has no meaning here"),
-        ("{{ GetInterfaceIP \"[\" }}", "\"[\" is not a regular expression: unclosed"),
-        ("{{ GetInterfaceIP \"\\.\" }}", "write a backslash as \"\\\\\""),
-        ("{{ GetAllInterfaces | include \"x\" \"y\" }}", "cannot be selected by \"x\"; use"),
-        ("{{ GetAllInterfaces | include \"flags\" \"running\" }}", "is not a known flag"),
-        ("{{ GetAllInterfaces | include \"type\" \"v4\" }}", "is not a type"),
-        ("{{ GetAllInterfaces | include \"size\" \"64\" }}", "include a type of addresses first"),
-        ("{{ GetAllInterfaces | include \"network\" \"10\" }}", "is not a network"),
-        ("{{ GetAllInterfaces | include \"rfc\" \"1\" }}", "not the number of a known RFC"),
-        ("{{ GetAllInterfaces | sort \"speed\" }}", "cannot be sorted by \"speed\"; use"),
-        ("{{ GetAllInterfaces | unique \"type\" }}", "is not \"address\" or \"name\""),
-        ("{{ GetAllInterfaces | limit -1 }}", "\"limit\" cannot be -1"),
-        ("{{ GetAllInterfaces | offset 16 }}", "the list, which has 15 addresses"),
-        ("{{ GetAllInterfaces | math \"address\" \"5\" }}", "begins with \"+\" or \"-\""),
+        (
+            "{{ GetInterfaceIP \"[\" }}",
+            "\"[\" is not a regular expression: unclosed",
+        ),
+        (
+            "{{ GetInterfaceIP \"\\.\" }}",
+            "write a backslash as \"\\\\\"",
+        ),
+        (
+            "{{ GetAllInterfaces | include \"x\" \"y\" }}",
+            "cannot be selected by \"x\"; use",
+        ),
+        (
+            "{{ GetAllInterfaces | include \"flags\" \"running\" }}",
+            "is not a known flag",
+        ),
+        (
+            "{{ GetAllInterfaces | include \"type\" \"v4\" }}",
+            "is not a type",
+        ),
+        (
+            "{{ GetAllInterfaces | include \"size\" \"64\" }}",
+            "include a type of addresses first",
+        ),
+        (
+            "{{ GetAllInterfaces | include \"network\" \"10\" }}",
+            "is not a network",
+        ),
+        (
+            "{{ GetAllInterfaces | include \"rfc\" \"1\" }}",
+            "not the number of a known RFC",
+        ),
+        (
+            "{{ GetAllInterfaces | sort \"speed\" }}",
+            "cannot be sorted by \"speed\"; use",
+        ),
+        (
+            "{{ GetAllInterfaces | unique \"type\" }}",
+            "is not \"address\" or \"name\"",
+        ),
+        (
+            "{{ GetAllInterfaces | limit -1 }}",
+            "\"limit\" cannot be -1",
+        ),
+        (
+            "{{ GetAllInterfaces | offset 16 }}",
+            "the list, which has 15 addresses",
+        ),
+        (
+            "{{ GetAllInterfaces | math \"address\" \"5\" }}",
+            "begins with \"+\" or \"-\"",
+        ),
         (
             "{{ GetAllInterfaces | attr \"mac\" }}",
             "addresses have no property \"mac\"; choose from",
         ),
-        ("{{ GetAllInterfaces | join \"broadcast\" \" \" }}", "of the other family"),
+        (
+            "{{ GetAllInterfaces | join \"broadcast\" \" \" }}",
+            "of the other family",
+        ),
         ("{{ $x }}", "the variable \"$x\" has no value"),
         ("{{ if true }}", "a block has no \"{{ end }}\""),
         ("{{ end }}", "\"end\" has no matching block"),
@@ -132,7 +215,10 @@ fn mistakes_are_named() {
             "{{ define \"a\" }}{{ template \"a\" }}{{ end }}{{ template \"a\" }}",
             "blocks are nested",
         ),
-        ("{{ range GetPrivateIP }}{{ end }}", "\"range\" needs addresses"),
+        (
+            "{{ range GetPrivateIP }}{{ end }}",
+            "\"range\" needs addresses",
+        ),
         ("{{ printf \"%9999d\" 1 }}", "a width of 9999"),
     ];
     for (template, complaint) in cases {
@@ -147,8 +233,14 @@ fn messages_show_braces_and_backslashes_as_they_are_written() {
         ("{{ }}", r#""{{ }}" is empty"#),
         ("{{ 1", r#""{{" has no "}}""#),
         ("{{ if 1 }}", r#"a block has no "{{ end }}""#),
-        (r#"{{ "\q" }}"#, r#""\q" is not a known escape; write a backslash as "\\""#),
-        ("{{ not }}", r#""not" does not take nothing; use it as in "{{ not GetPrivateIP }}""#),
+        (
+            r#"{{ "\q" }}"#,
+            r#""\q" is not a known escape; write a backslash as "\\""#,
+        ),
+        (
+            "{{ not }}",
+            r#""not" does not take nothing; use it as in "{{ not GetPrivateIP }}""#,
+        ),
     ] {
         assert_eq!(expand(template, &machine()).unwrap_err(), message);
     }

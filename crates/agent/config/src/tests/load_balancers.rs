@@ -5,8 +5,10 @@ use serde_json::json;
 use super::*;
 
 fn block(keys: &str) -> Result<RuntimeConfig, String> {
-    check(&format!("ports {{ load_balancer = -1 }}\nload_balancer {{\n{keys}\n}}"))
-        .map(|loaded| loaded.config)
+    check(&format!(
+        "ports {{ load_balancer = -1 }}\nload_balancer {{\n{keys}\n}}"
+    ))
+    .map(|loaded| loaded.config)
 }
 
 #[test]
@@ -25,7 +27,11 @@ fn repeated_inner_blocks_all_count() {
 
     let routes = r#"routes { path = "/a/" service = "a" } routes { path = "/b/" service = "b" }"#;
     assert_eq!(
-        block(&format!("listen = \":80\" {routes}")).unwrap().load_balancers[0].routes.len(),
+        block(&format!("listen = \":80\" {routes}"))
+            .unwrap()
+            .load_balancers[0]
+            .routes
+            .len(),
         2
     );
 }
@@ -33,7 +39,10 @@ fn repeated_inner_blocks_all_count() {
 #[test]
 fn in_a_plain_block_the_last_value_of_a_key_counts() {
     let config = block(r#"listen = ":80" service = "a" service = "b""#).unwrap();
-    assert_eq!((&*config.load_balancers[0].service, config.front_doors.len()), ("b", 0));
+    assert_eq!(
+        (&*config.load_balancers[0].service, config.front_doors.len()),
+        ("b", 0)
+    );
 }
 
 #[test]
@@ -41,7 +50,9 @@ fn json_describes_the_same_front_door() {
     let keys =
         json!({ "listen": ":80", "routes_from_tags": true, "access_log": { "format": "json" } });
     let text = json!({ "data_dir": "data", "load_balancer": [keys] }).to_string();
-    let of_json = agent(&["-config-file=c.json"], &[("c.json", &text)]).unwrap().config;
+    let of_json = agent(&["-config-file=c.json"], &[("c.json", &text)])
+        .unwrap()
+        .config;
     let of_hcl = block(r#"listen = ":80" routes_from_tags = true access_log { format = "json" }"#);
     assert_eq!(of_json.front_doors, of_hcl.unwrap().front_doors);
     assert_eq!(of_json.front_doors.len(), 1);
@@ -56,8 +67,14 @@ fn a_mistake_names_its_block_and_its_key() {
             "route_from_tags = true",
             "[0]: route_from_tags is unknown; did you mean routes_from_tags?",
         ),
-        (r#"routes { service = "a" filter = "Nope == 1" }"#, "load_balancer[0]: filter: "),
-        ("routes_from_tags = true retries = -1", "load_balancer[0]: invalid value"),
+        (
+            r#"routes { service = "a" filter = "Nope == 1" }"#,
+            "load_balancer[0]: filter: ",
+        ),
+        (
+            "routes_from_tags = true retries = -1",
+            "load_balancer[0]: invalid value",
+        ),
         (
             &format!("routes_from_tags = true {further} }} load_balancer {{ {second}"),
             "load_balancer[1]: another load balancer already listens on [::]:81",
@@ -75,10 +92,16 @@ fn routes_that_choose_tls_can_have_a_ca_without_instance_tls() {
     for keys in ["routes_from_tags = true", route] {
         let config = with_ca(keys).unwrap();
         let balancer = &config.front_doors[0].balancer;
-        assert_eq!((&*balancer.instance_ca_file, balancer.instance_tls), ("c", false));
+        assert_eq!(
+            (&*balancer.instance_ca_file, balancer.instance_tls),
+            ("c", false)
+        );
     }
     let error = with_ca(r#"service = "a" request_id = true"#).unwrap_err();
-    assert!(error.contains("has no effect without instance_tls"), "{error}");
+    assert!(
+        error.contains("has no effect without instance_tls"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -92,7 +115,12 @@ fn the_shown_block_has_no_secret() {
              request_headers { set { "X-Key" = "s3cret" } }
            }"#,
     );
-    let shown = display::setting(&config.unwrap().settings, "load_balancer").unwrap().to_string();
-    assert!(shown.contains("shop") && shown.contains("collector:4318"), "{shown}");
+    let shown = display::setting(&config.unwrap().settings, "load_balancer")
+        .unwrap()
+        .to_string();
+    assert!(
+        shown.contains("shop") && shown.contains("collector:4318"),
+        "{shown}"
+    );
     assert!(!shown.contains("s3cret"), "{shown}");
 }

@@ -25,8 +25,11 @@ fn agent(line: &[&str], files: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> 
 /// Validates one file of a server's configuration, with a `data_dir`.
 fn check(hcl: &str) -> Result<Loaded, String> {
     let text = format!("data_dir = \"data\"\n{hcl}");
-    validate(&args(&["-config-file=c.hcl"]), &Sandbox::new(&[("c.hcl", &text)]))
-        .map_err(|errors| errors.to_string())
+    validate(
+        &args(&["-config-file=c.hcl"]),
+        &Sandbox::new(&[("c.hcl", &text)]),
+    )
+    .map_err(|errors| errors.to_string())
 }
 
 #[test]
@@ -42,27 +45,43 @@ fn a_prefix_with_two_sources_is_refused_by_validate_and_named_at_the_start() {
     check(&format!("kv_replication {{ {east}\n{east} }}")).unwrap();
     let [first, second] = [east, west].map(|entry| format!("-hcl=kv_replication {{ {entry} }}"));
     let warnings = agent(&["-dev", &first, &second], &[]).unwrap().warnings;
-    assert!(warnings.iter().any(|warning| warning.contains(named)), "{warnings:?}");
+    assert!(
+        warnings.iter().any(|warning| warning.contains(named)),
+        "{warnings:?}"
+    );
 }
 
 #[test]
 fn a_node_has_an_address_in_each_family_that_is_set() {
     let tags = |hcl: &str| {
         let loaded = agent(&["-dev", &format!("-hcl={hcl}")], &[]).unwrap();
-        let tags = loaded.config.network.by_family.iter().map(|(tag, ip)| format!("{tag}={ip}"));
+        let tags = loaded
+            .config
+            .network
+            .by_family
+            .iter()
+            .map(|(tag, ip)| format!("{tag}={ip}"));
         Vec::from_iter(tags.chain(loaded.warnings)).join(" ")
     };
     let both = "lan_ipv4=127.0.0.1 lan_ipv6=fd00::1 wan_ipv4=127.0.0.1 wan_ipv6=fd00::1";
     assert_eq!(tags(r#"advertise_addr_ipv6 = "fd00::1""#), both);
     let ipv4 = "lan_ipv4=127.0.0.1 wan_ipv4=127.0.0.1";
-    assert_eq!(tags(r#"advertise_addr_wan_ipv6 = "fd00::9""#), format!("{ipv4} wan_ipv6=fd00::9"));
+    assert_eq!(
+        tags(r#"advertise_addr_wan_ipv6 = "fd00::9""#),
+        format!("{ipv4} wan_ipv6=fd00::9")
+    );
     let ignored = "advertise_addr_ipv6 is ignored: it is not one address of its family";
-    assert_eq!(tags(r#"advertise_addr_ipv6 = "10.0.0.1""#), format!("{ipv4} {ignored}"));
+    assert_eq!(
+        tags(r#"advertise_addr_ipv6 = "10.0.0.1""#),
+        format!("{ipv4} {ignored}")
+    );
 }
 
 #[test]
 fn an_advertised_address_that_is_closed_gets_a_warning() {
-    let warnings = agent(&["-dev", "-advertise=fd00::1"], &[]).unwrap().warnings;
+    let warnings = agent(&["-dev", "-advertise=fd00::1"], &[])
+        .unwrap()
+        .warnings;
     let expected = "advertise_addr is fd00::1, where other agents will find no open port: the \
                     agent listens at 127.0.0.1:8301 only. Set bind_addr to 0.0.0.0";
     assert_eq!(warnings, [expected]);
@@ -70,7 +89,12 @@ fn an_advertised_address_that_is_closed_gets_a_warning() {
 
 #[test]
 fn dev_works_without_any_setting() {
-    let Loaded { config, warnings, unused, .. } = agent(&["-dev"], &[]).unwrap();
+    let Loaded {
+        config,
+        warnings,
+        unused,
+        ..
+    } = agent(&["-dev"], &[]).unwrap();
     assert_eq!(warnings, Vec::<String>::new());
     assert_eq!(unused, Vec::<String>::new());
     assert!(config.dev && config.role.server && config.role.enable_debug);
@@ -78,7 +102,10 @@ fn dev_works_without_any_setting() {
     assert_eq!(config.node.name, "Sandbox.local");
     assert_eq!(config.node.datacenter, "dc1");
     assert_eq!(config.network.advertise.to_string(), "127.0.0.1");
-    assert_eq!(config.network.http, [ListenAddress::Tcp("127.0.0.1:8500".parse().unwrap())]);
+    assert_eq!(
+        config.network.http,
+        [ListenAddress::Tcp("127.0.0.1:8500".parse().unwrap())]
+    );
     assert_eq!(config.network.dns, ["127.0.0.1:8600".parse().unwrap()]);
     assert_eq!(config.network.server, "127.0.0.1:8300".parse().unwrap());
     assert_eq!(config.network.grpc.len(), 1);
@@ -93,7 +120,10 @@ fn dev_works_without_any_setting() {
 #[test]
 fn warnings_name_settings_without_effect_but_not_the_documented_server() {
     let dev = agent(&["-dev", "-data-dir=data"], &[]).unwrap().warnings;
-    assert!(matches!(&*dev, [one] if one.starts_with("-dev keeps all data in memory")), "{dev:?}");
+    assert!(
+        matches!(&*dev, [one] if one.starts_with("-dev keeps all data in memory")),
+        "{dev:?}"
+    );
     let server = agent(&["-server", "-bootstrap-expect=1", "-data-dir=data"], &[]).unwrap();
     assert_eq!(server.warnings, Vec::<String>::new());
 }
@@ -103,13 +133,25 @@ fn a_value_that_the_agent_replaces_gets_a_warning() {
     let balancer =
         r#"load_balancer { service = "a" listen = ":81" stream_window_bytes = 16777216 }"#;
     for (hcl, part) in [
-        ("dns_config { udp_answer_limit = 9 }", "is 9, but the agent uses 8"),
-        (r#"performance { grpc_keepalive_timeout = "1ms" }"#, "is 1ms, but the agent uses 1s"),
-        (r#"connect { ca_config { leaf_cert_ttl = "9h" root_cert_ttl = "2h" } }"#, "uses 1h"),
+        (
+            "dns_config { udp_answer_limit = 9 }",
+            "is 9, but the agent uses 8",
+        ),
+        (
+            r#"performance { grpc_keepalive_timeout = "1ms" }"#,
+            "is 1ms, but the agent uses 1s",
+        ),
+        (
+            r#"connect { ca_config { leaf_cert_ttl = "9h" root_cert_ttl = "2h" } }"#,
+            "uses 1h",
+        ),
         (balancer, "allows only 127"),
     ] {
         let warnings = check(hcl).unwrap().warnings;
-        assert!(warnings.iter().any(|why| why.contains(part)), "{warnings:?}");
+        assert!(
+            warnings.iter().any(|why| why.contains(part)),
+            "{warnings:?}"
+        );
     }
 }
 
@@ -121,8 +163,14 @@ fn the_configuration_of_dev() {
 #[test]
 fn later_sources_override_earlier_ones() {
     let files = [
-        ("a.hcl", "datacenter = \"file\" log_level = \"WARN\" recursors = [\"2.2.2.2\"]"),
-        ("d/2.json", r#"{"node_name": "two", "recursors": ["4.4.4.4"]}"#),
+        (
+            "a.hcl",
+            "datacenter = \"file\" log_level = \"WARN\" recursors = [\"2.2.2.2\"]",
+        ),
+        (
+            "d/2.json",
+            r#"{"node_name": "two", "recursors": ["4.4.4.4"]}"#,
+        ),
         ("d/1.hcl", "node_name = \"one\" recursors = [\"3.3.3.3\"]"),
         ("d/notes.txt", "not read"),
         ("d/sub/3.hcl", "node_name = \"three\""),
@@ -143,8 +191,14 @@ fn later_sources_override_earlier_ones() {
     assert_eq!(loaded.config.log.level, LogLevel::Error);
     assert_eq!(
         loaded.config.network.recursors,
-        ["1.1.1.1:53", "2.2.2.2:53", "3.3.3.3:53", "4.4.4.4:53", "5.5.5.5:53"]
-            .map(|address| address.parse().unwrap())
+        [
+            "1.1.1.1:53",
+            "2.2.2.2:53",
+            "3.3.3.3:53",
+            "4.4.4.4:53",
+            "5.5.5.5:53"
+        ]
+        .map(|address| address.parse().unwrap())
     );
     insta::assert_snapshot!(
         loaded.warnings.join("\n"),
@@ -185,10 +239,17 @@ fn recursors_are_addresses_of_other_dns_servers() {
         ("[2001:db8::53]:5353", "[2001:db8::53]:5353"),
         ("127.0.0.1", "127.0.0.1:53"),
     ] {
-        assert_eq!(recursors(text), Ok(vec![expected.parse().unwrap()]), "{text}");
+        assert_eq!(
+            recursors(text),
+            Ok(vec![expected.parse().unwrap()]),
+            "{text}"
+        );
     }
     for (text, complaint) in [
-        ("dns.example.com", "recursors: invalid ip address: dns.example.com"),
+        (
+            "dns.example.com",
+            "recursors: invalid ip address: dns.example.com",
+        ),
         ("0.0.0.0", "DNS recursor address cannot be 0.0.0.0"),
         ("127.0.0.1:8600", "is the address of this agent"),
     ] {
@@ -212,10 +273,16 @@ fn long_and_many_unknown_keys_take_no_time_and_little_text() {
     }
     let files: Vec<(String, String)> = (0..50)
         .map(|file| {
-            (format!("d/{file}.hcl"), (0..100).map(|key| format!("x{key} = 1\n")).collect())
+            (
+                format!("d/{file}.hcl"),
+                (0..100).map(|key| format!("x{key} = 1\n")).collect(),
+            )
         })
         .collect();
-    let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (&**name, &**text)).collect();
+    let files: Vec<(&str, &str)> = files
+        .iter()
+        .map(|(name, text)| (&**name, &**text))
+        .collect();
     let error = agent(&["-config-dir=d"], &files).unwrap_err().to_string();
     assert_eq!(error.matches("invalid config key").count(), 5_000);
     assert_eq!(error.matches("no known key is similar").count(), 100);
@@ -230,10 +297,17 @@ fn singular_and_plural_keys_are_merged() {
     )
     .unwrap();
     let declared = loaded.config.declared.expose();
-    let names: Vec<&str> =
-        declared.services.iter().map(|service| service.definition.name.as_str()).collect();
+    let names: Vec<&str> = declared
+        .services
+        .iter()
+        .map(|service| service.definition.name.as_str())
+        .collect();
     assert_eq!(names, ["a", "b", "c", "d"]);
-    let checks: Vec<_> = declared.checks.iter().map(|check| (&*check.id, &*check.name)).collect();
+    let checks: Vec<_> = declared
+        .checks
+        .iter()
+        .map(|check| (&*check.id, &*check.name))
+        .collect();
     assert_eq!(checks, [("", "x"), ("y", "y")]);
 }
 
@@ -259,9 +333,15 @@ fn the_configuration_of_the_official_clients_tests_is_valid() {
     let config = loaded.config;
     assert_eq!(config.network.server.port(), 20006);
     let settings = loaded.settings;
-    assert_eq!(settings.get::<String>("acl.tokens.initial_management"), "root");
+    assert_eq!(
+        settings.get::<String>("acl.tokens.initial_management"),
+        "root"
+    );
     assert_eq!(settings.get::<String>("acl.tokens.agent_recovery"), "am");
-    assert_eq!(settings.get::<Json>("connect.ca_config")["cluster_id"], "11111111-2222");
+    assert_eq!(
+        settings.get::<Json>("connect.ca_config")["cluster_id"],
+        "11111111-2222"
+    );
     assert_eq!(config.https.ca_file.unwrap(), Path::new("ca.pem"));
     assert!(config.https.verify_incoming && config.role.bootstrap);
 }
@@ -276,7 +356,10 @@ fn listeners_take_templates_several_addresses_and_unix_sockets() {
     .unwrap();
     let network = loaded.config.network;
     let texts = |list: &[ListenAddress]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
-    assert_eq!(texts(&network.http), ["unix:///run/x.sock", "127.0.0.2:8500"]);
+    assert_eq!(
+        texts(&network.http),
+        ["unix:///run/x.sock", "127.0.0.2:8500"]
+    );
     assert_eq!(texts(&network.https), ["127.0.0.1:8501", "10.1.2.3:8501"]);
     assert_eq!(network.dns, ["[::1]:8600".parse().unwrap()]);
     assert_eq!(network.grpc, []);
@@ -295,8 +378,16 @@ fn the_advertised_address_is_detected_with_a_warning_if_it_is_ambiguous() {
             "10.1.2.3",
             "several private IPv4 addresses found: 10.1.2.3, 192.168.0.1",
         ),
-        (vec!["127.0.0.1", "8.8.8.8"], "8.8.8.8", "no private IPv4 address found"),
-        (vec!["127.0.0.1", "fd00::1"], "127.0.0.1", "no private IPv4 address found"),
+        (
+            vec!["127.0.0.1", "8.8.8.8"],
+            "8.8.8.8",
+            "no private IPv4 address found",
+        ),
+        (
+            vec!["127.0.0.1", "fd00::1"],
+            "127.0.0.1",
+            "no private IPv4 address found",
+        ),
         (vec![], "127.0.0.1", "no private IPv4 address found"),
     ];
     let line = args(&["-server", "-bootstrap-expect=1", "-data-dir=data"]);
@@ -304,19 +395,47 @@ fn the_advertised_address_is_detected_with_a_warning_if_it_is_ambiguous() {
         let mut machine = Sandbox::new(&[]);
         machine.addresses = addresses.iter().map(|address| eth0(address)).collect();
         let loaded = load(&line, &machine).unwrap();
-        assert_eq!(loaded.config.network.advertise.to_string(), expected, "{addresses:?}");
-        let said = loaded.warnings.iter().find(|warning| warning.contains("advertises"));
+        assert_eq!(
+            loaded.config.network.advertise.to_string(),
+            expected,
+            "{addresses:?}"
+        );
+        let said = loaded
+            .warnings
+            .iter()
+            .find(|warning| warning.contains("advertises"));
         let said = said.map(String::as_str).unwrap_or_default();
         let text = format!("{remark}; the agent advertises {expected}, ");
-        assert!(said.starts_with(&text) || (remark.is_empty() && said.is_empty()), "{said}");
+        assert!(
+            said.starts_with(&text) || (remark.is_empty() && said.is_empty()),
+            "{said}"
+        );
         // `validate` does not warn: the file may be for another machine.
         let elsewhere = validate(&line, &machine).unwrap().warnings;
-        assert!(!elsewhere.iter().any(|warning| warning.contains("advertises")), "{elsewhere:?}");
+        assert!(
+            !elsewhere
+                .iter()
+                .any(|warning| warning.contains("advertises")),
+            "{elsewhere:?}"
+        );
     }
     let mut machine = Sandbox::new(&[]);
     machine.addresses = vec![eth0("10.1.2.3"), eth0("fd00::1"), eth0("2001:db8::1")];
-    let line = args(&["-server", "-bootstrap-expect=1", "-data-dir=data", "-bind=::"]);
-    assert_eq!(load(&line, &machine).unwrap().config.network.advertise.to_string(), "2001:db8::1");
+    let line = args(&[
+        "-server",
+        "-bootstrap-expect=1",
+        "-data-dir=data",
+        "-bind=::",
+    ]);
+    assert_eq!(
+        load(&line, &machine)
+            .unwrap()
+            .config
+            .network
+            .advertise
+            .to_string(),
+        "2001:db8::1"
+    );
 }
 
 #[test]
@@ -335,21 +454,33 @@ fn a_server_that_starts_a_cluster_and_joins_others_is_warned() {
         "10.1.2.3.example:8301",
     ] {
         assert!(
-            !warnings(&["-retry-join", own_address]).unwrap().contains("retry_join"),
+            !warnings(&["-retry-join", own_address])
+                .unwrap()
+                .contains("retry_join"),
             "{own_address}"
         );
     }
     for other in ["10.1.2.4", "[fd00::9]:8301", "10.1.2.4.example", "consul2"] {
         for flag in ["-retry-join", "-join"] {
             let found = warnings(&["-retry-join=127.0.0.1", flag, other]).unwrap();
-            assert!(found.contains(&format!("retry_join = {other:?}: ")), "{found}");
+            assert!(
+                found.contains(&format!("retry_join = {other:?}: ")),
+                "{found}"
+            );
         }
     }
     let cloud = warnings(&["-retry-join=provider=linode secret_access_key=s3cret"]).unwrap_err();
     let cloud = cloud.to_string();
-    assert!(cloud.contains("provider=linode") && !cloud.contains("s3cret"), "{cloud}");
+    assert!(
+        cloud.contains("provider=linode") && !cloud.contains("s3cret"),
+        "{cloud}"
+    );
     // It federates, and is a cluster of its own.
-    assert!(!warnings(&["-retry-join-wan=10.1.2.4"]).unwrap().contains("retry_join"));
+    assert!(
+        !warnings(&["-retry-join-wan=10.1.2.4"])
+            .unwrap()
+            .contains("retry_join")
+    );
 }
 
 #[test]
@@ -364,8 +495,10 @@ fn agents_to_join_have_the_port_of_gossip_unless_they_name_another() {
         ("sandbox", "sandbox:8311"),
         ("sandbox:8301", "sandbox:8301"),
     ] {
-        let join =
-            agent(&[&flags[..], &["-retry-join", target]].concat(), &[]).unwrap().config.join;
+        let join = agent(&[&flags[..], &["-retry-join", target]].concat(), &[])
+            .unwrap()
+            .config
+            .join;
         assert_eq!(join.agents, [expected]);
     }
 }
@@ -389,10 +522,16 @@ fn a_server_with_peers_needs_the_files_that_it_verifies_with() {
     };
     for (hcl, key) in [
         ("verify_incoming = true", "verify_incoming"),
-        ("tls { internal_rpc { verify_outgoing = true } }", "tls.internal_rpc.verify_outgoing"),
+        (
+            "tls { internal_rpc { verify_outgoing = true } }",
+            "tls.internal_rpc.verify_outgoing",
+        ),
     ] {
         let complaint = complaint(hcl).unwrap_or_default();
-        assert!(complaint.starts_with(&format!("{key} at c.hcl:2:")), "{complaint}");
+        assert!(
+            complaint.starts_with(&format!("{key} at c.hcl:2:")),
+            "{complaint}"
+        );
     }
     for hcl in [
         "",
@@ -427,29 +566,55 @@ fn definitions_are_validated_as_at_registration() {
             "check \"b\": check ID \"c\" is declared twice, first by check \"a\"",
         ),
     ] {
-        assert_eq!(check(hcl).map(|loaded| loaded.config).unwrap_err(), complaint, "{hcl}");
+        assert_eq!(
+            check(hcl).map(|loaded| loaded.config).unwrap_err(),
+            complaint,
+            "{hcl}"
+        );
         let file = ("c.hcl", &*format!("\n{hcl}"));
         let found = agent(&["-dev", "-config-file=c.hcl"], &[file]).map(|loaded| loaded.config);
         assert_eq!(found.unwrap_err().to_string(), complaint, "{hcl}");
     }
     for (hcl, complaint) in [
-        ("cert_file = \"c.pem\"", "TLS for https needs cert_file and key_file"),
-        ("verify_incoming = true", "verify_incoming of tls.https needs ca_file or ca_path"),
-        ("tls_cipher_suites = \"none\"", "tls_cipher_suites: unsupported suite \"none\""),
+        (
+            "cert_file = \"c.pem\"",
+            "TLS for https needs cert_file and key_file",
+        ),
+        (
+            "verify_incoming = true",
+            "verify_incoming of tls.https needs ca_file or ca_path",
+        ),
+        (
+            "tls_cipher_suites = \"none\"",
+            "tls_cipher_suites: unsupported suite \"none\"",
+        ),
     ] {
         let hcl = format!("ports {{ https = 8501 }} tls {{ https {{ {hcl} }} }}");
         let found = check(&hcl).map(|loaded| loaded.config).unwrap_err();
         assert!(found.starts_with(complaint), "{found}");
     }
     let socket = check("addresses { https = \"unix:///x\" }").map(|loaded| loaded.config);
-    assert!(socket.unwrap_err().starts_with("unix sockets do not support TLS"));
-    for accepted in ["id = \"c\" status = \"failing\"", "name = \"c\" status = \"\""] {
-        assert!(check(&format!("check {{ ttl = \"1s\" {accepted} }}")).is_ok(), "{accepted}");
+    assert!(
+        socket
+            .unwrap_err()
+            .starts_with("unix sockets do not support TLS")
+    );
+    for accepted in [
+        "id = \"c\" status = \"failing\"",
+        "name = \"c\" status = \"\"",
+    ] {
+        assert!(
+            check(&format!("check {{ ttl = \"1s\" {accepted} }}")).is_ok(),
+            "{accepted}"
+        );
     }
     // A request may have registered the service: only the running agent knows.
     let lost = "check { name = \"a\" service_id = \"nosuch\" ttl = \"1s\" }";
     let complaint = "check \"a\": ServiceID \"nosuch\" does not exist";
-    assert_eq!(check(lost).map(|loaded| loaded.config).unwrap_err(), complaint);
+    assert_eq!(
+        check(lost).map(|loaded| loaded.config).unwrap_err(),
+        complaint
+    );
     assert!(agent(&["-dev", "-hcl", lost], &[]).is_ok());
 }
 
@@ -457,13 +622,24 @@ fn definitions_are_validated_as_at_registration() {
 #[test]
 fn the_agent_refuses_scripts_that_it_does_not_allow() {
     let script = "service { name = \"a\" check { args = [\"true\"] interval = \"1s\" } }";
-    let refusal = agent(&["-dev", "-hcl", script], &[]).map(|loaded| loaded.warnings).unwrap_err();
+    let refusal = agent(&["-dev", "-hcl", script], &[])
+        .map(|loaded| loaded.warnings)
+        .unwrap_err();
     let text =
         "service \"a\" at -hcl[0]:1:9: check \"service:a\": Scripts are disabled on this agent";
     assert!(refusal.to_string().starts_with(text), "{refusal}");
-    assert!(agent(&["-dev", "-enable-local-script-checks", "-hcl", script], &[]).is_ok());
+    assert!(
+        agent(
+            &["-dev", "-enable-local-script-checks", "-hcl", script],
+            &[]
+        )
+        .is_ok()
+    );
     let warnings = check(script).unwrap().warnings;
-    assert!(warnings[0].contains("needs -enable-local-script-checks"), "{warnings:?}");
+    assert!(
+        warnings[0].contains("needs -enable-local-script-checks"),
+        "{warnings:?}"
+    );
     let allowed = format!("enable_local_script_checks = true {script}");
     assert_eq!(check(&allowed).unwrap().warnings, Vec::<String>::new());
     let wrong = "check { name = \"a\" args = [\"true\"] interval = \"1s\" ttl = \"1s\" }";
@@ -478,21 +654,37 @@ fn files_are_read_as_people_save_them() {
         let loaded = load(&args(&["-dev", "-config-file", name]), &machine);
         loaded.map(|loaded| (loaded.config.node.name, loaded.warnings.concat()))
     };
-    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
-    for (name, text) in [("a.json", "{\"node_name\":\"a\"}"), ("A.HCL", "node_name = \"a\",\r\n")] {
+    let utf16 = |text: &str| {
+        text.encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect::<Vec<u8>>()
+    };
+    for (name, text) in [
+        ("a.json", "{\"node_name\":\"a\"}"),
+        ("A.HCL", "node_name = \"a\",\r\n"),
+    ] {
         for bytes in [
             text.as_bytes().to_vec(),
             format!("\u{feff}{text}").into_bytes(),
             utf16(text),
             utf16(&format!("\u{feff}{text}")),
         ] {
-            assert_eq!(read(name, &bytes), Ok(("a".to_owned(), String::new())), "{name} {bytes:?}");
+            assert_eq!(
+                read(name, &bytes),
+                Ok(("a".to_owned(), String::new())),
+                "{name} {bytes:?}"
+            );
         }
     }
     let encoding = "line 2 is not in UTF-8: save the file as UTF-8";
     let (name, warning) = read("a.json", b"{\"node_name\":\n\"caf\xe9\"}").unwrap();
-    assert_eq!((&*name, warning), ("caf\u{fffd}", format!("a.json: {encoding}")));
-    let refusal = read("a.hcl", b"\nnode_name = \"caf\xe9\"").unwrap_err().to_string();
+    assert_eq!(
+        (&*name, warning),
+        ("caf\u{fffd}", format!("a.json: {encoding}"))
+    );
+    let refusal = read("a.hcl", b"\nnode_name = \"caf\xe9\"")
+        .unwrap_err()
+        .to_string();
     assert_eq!(refusal, format!("failed to parse a.hcl: {encoding}"));
 }
 
@@ -501,7 +693,9 @@ fn one_expected_server_means_bootstrap() {
     let both = "server = true bootstrap = true bootstrap_expect = 1";
     assert!(check(both).unwrap().config.role.bootstrap);
     // The advice names what is set, so that nothing of it remains to be said afterwards.
-    let joins = check(&format!("{both} retry_join = [\"10.9.9.9\"]")).unwrap().warnings;
+    let joins = check(&format!("{both} retry_join = [\"10.9.9.9\"]"))
+        .unwrap()
+        .warnings;
     let advice = "to join one, remove bootstrap and bootstrap_expect";
     assert!(joins.iter().any(|text| text.ends_with(advice)), "{joins:?}");
     assert!(agent(&["-dev", "-bootstrap-expect=1"], &[]).is_ok());
@@ -516,12 +710,19 @@ fn keys_without_effect_are_reported() {
     let said = "these settings have no effect in this release: retry_max_wan";
     assert_eq!(loaded.warnings, [said]);
     let raft = "raft_trailing_logs = 1 raft_snapshot_interval = \"1s\" raft_snapshot_threshold = 1";
-    assert_eq!(check(raft).unwrap().unused, ["raft_snapshot_interval", "raft_trailing_logs"]);
+    assert_eq!(
+        check(raft).unwrap().unused,
+        ["raft_snapshot_interval", "raft_trailing_logs"]
+    );
 }
 
 #[test]
 fn rates_and_networks_that_would_stop_the_agent_are_named() {
-    for key in ["rpc_rate", "request_limits { read_rate", "request_limits { write_rate"] {
+    for key in [
+        "rpc_rate",
+        "request_limits { read_rate",
+        "request_limits { write_rate",
+    ] {
         let end = if key.contains('{') { "}" } else { "" };
         let refused = check(&format!("limits {{ {key} = 0 {end} }}")).unwrap_err();
         assert!(refused.contains("would refuse every request"), "{refused}");
@@ -530,20 +731,35 @@ fn rates_and_networks_that_would_stop_the_agent_are_named() {
         let hcl = format!("bind_addr = \"10.1.2.3\" serf_lan_allowed_cidrs = [{list}]");
         agent(&["-data-dir=data", "-hcl", &hcl], &[]).unwrap()
     };
-    assert_eq!(networks("\"10.1.0.0/16\", \"192.168.0.0/16\"").warnings, Vec::<String>::new());
+    assert_eq!(
+        networks("\"10.1.0.0/16\", \"192.168.0.0/16\"").warnings,
+        Vec::<String>::new()
+    );
     let warning = &networks("\"192.168.0.0/16\"").warnings[0];
-    assert!(warning.contains("lacks this agent's own address 10.1.2.3"), "{warning}");
+    assert!(
+        warning.contains("lacks this agent's own address 10.1.2.3"),
+        "{warning}"
+    );
 }
 
 #[test]
 fn an_agent_without_server_is_a_client() {
-    for line in [&["-data-dir=data"][..], &["-data-dir=data", "-server=false"]] {
+    for line in [
+        &["-data-dir=data"][..],
+        &["-data-dir=data", "-server=false"],
+    ] {
         let role = agent(line, &[]).unwrap().config.role;
         assert!(!role.server && role.leave_on_terminate && !role.skip_leave_on_interrupt);
     }
     let tls = "server = false tls { internal_rpc { verify_outgoing = true } }";
-    let found = agent(&["-data-dir=data", "-hcl", tls], &[]).map(|_| ()).unwrap_err().to_string();
-    assert!(found.contains("verify_outgoing") && found.contains("needs ca_file"), "{found}");
+    let found = agent(&["-data-dir=data", "-hcl", tls], &[])
+        .map(|_| ())
+        .unwrap_err()
+        .to_string();
+    assert!(
+        found.contains("verify_outgoing") && found.contains("needs ca_file"),
+        "{found}"
+    );
     let line = ["-server", "-data-dir=data", "-bootstrap-expect=3"];
     assert_eq!(agent(&line, &[]).unwrap().config.role.bootstrap_expect, 3);
     // The other keys may be in another file, or on the command line.
@@ -555,7 +771,11 @@ fn an_agent_without_server_is_a_client() {
 #[test]
 fn errors_have_the_recorded_texts() {
     for (hcl, complaint) in RECORDED {
-        assert_eq!(check(hcl).map(|loaded| loaded.config).unwrap_err(), *complaint, "{hcl}");
+        assert_eq!(
+            check(hcl).map(|loaded| loaded.config).unwrap_err(),
+            *complaint,
+            "{hcl}"
+        );
     }
 }
 
@@ -570,14 +790,26 @@ const RECORDED: &[(&str, &str)] = &[
         "datacenter can only contain lowercase alphanumeric, - or _ characters. received: \
          \"bad dc!\"",
     ),
-    ("ports { http = 70000 }", "1 error occurred:\n\t* ports.http: invalid port: 70000"),
-    ("ports { http = 8600 dns = 8600 }", "HTTP address 127.0.0.1:8600 already configured for DNS"),
+    (
+        "ports { http = 70000 }",
+        "1 error occurred:\n\t* ports.http: invalid port: 70000",
+    ),
+    (
+        "ports { http = 8600 dns = 8600 }",
+        "HTTP address 127.0.0.1:8600 already configured for DNS",
+    ),
     (
         "server = true bootstrap = true bootstrap_expect = 3",
         "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive",
     ),
-    ("bootstrap_expect = 3", "'bootstrap_expect > 0' requires 'server = true'"),
-    ("bootstrap = true", "'bootstrap = true' requires 'server = true'"),
+    (
+        "bootstrap_expect = 3",
+        "'bootstrap_expect > 0' requires 'server = true'",
+    ),
+    (
+        "bootstrap = true",
+        "'bootstrap = true' requires 'server = true'",
+    ),
     (
         "server = true bootstrap_expect = -1",
         "bootstrap_expect cannot be -1. Must be greater than or equal to zero",
@@ -591,9 +823,18 @@ const RECORDED: &[(&str, &str)] = &[
         "check { name = \"x\" ttl = \"10s\" http = \"http://127.0.0.1\" interval = \"10s\" }",
         "check \"x\": Interval and TTL cannot both be specified",
     ),
-    ("check { name = \"x\" }", "check \"x\": TTL must be > 0 for TTL checks"),
-    ("encrypt = \"abc\"", "encrypt has invalid key: illegal base64 data at input byte 0"),
-    ("segment = \"x\"", "Network segments are not supported in this version of Consul"),
+    (
+        "check { name = \"x\" }",
+        "check \"x\": TTL must be > 0 for TTL checks",
+    ),
+    (
+        "encrypt = \"abc\"",
+        "encrypt has invalid key: illegal base64 data at input byte 0",
+    ),
+    (
+        "segment = \"x\"",
+        "Network segments are not supported in this version of Consul",
+    ),
     (
         "bind_addr = \"0.0.0.0\" advertise_addr = \"0.0.0.0\"",
         "Advertise address cannot be 0.0.0.0, :: or [::]",
@@ -635,14 +876,19 @@ const RECORDED: &[(&str, &str)] = &[
         "log_level = \"loud\"",
         "Invalid log level: loud. Valid log levels are: [TRACE DEBUG INFO WARN ERR ERROR]",
     ),
-    ("bind_addr = \"x\"", "1 error occurred:\n\t* bind_addr: invalid ip address: x"),
+    (
+        "bind_addr = \"x\"",
+        "1 error occurred:\n\t* bind_addr: invalid ip address: x",
+    ),
 ];
 
 #[test]
 fn files_that_are_valid_in_the_recording_are_valid() {
-    for hcl in
-        ["datacenter = \"dc1\"", "node_name = \"\"", "tls { defaults { verify_incoming = true } }"]
-    {
+    for hcl in [
+        "datacenter = \"dc1\"",
+        "node_name = \"\"",
+        "tls { defaults { verify_incoming = true } }",
+    ] {
         assert_eq!(check(hcl).unwrap().warnings, Vec::<String>::new(), "{hcl}");
     }
     let two = check("server = true bootstrap_expect = 2 bind_addr = \"127.0.0.1\"").unwrap();
@@ -712,7 +958,11 @@ const INVALID: &[&str] = &[
 
 #[test]
 fn an_unreadable_source_is_the_only_error() {
-    let files = [("notes.txt", "this is not read\n"), ("e.hcl", ""), ("s.json", "{\"a\":1,}")];
+    let files = [
+        ("notes.txt", "this is not read\n"),
+        ("e.hcl", ""),
+        ("s.json", "{\"a\":1,}"),
+    ];
     let cases: [(&[&str], &str); 8] = [
         (
             &["-config-file=nosuch.hcl"],
@@ -732,13 +982,19 @@ fn an_unreadable_source_is_the_only_error() {
             "failed to parse notes.txt: At 2:1: key 'this is not read' expected start of object \
              ('{') or assignment ('=')",
         ),
-        (&["-config-format=bogus"], "-config-format must be either 'hcl' or 'json"),
+        (
+            &["-config-format=bogus"],
+            "-config-format must be either 'hcl' or 'json",
+        ),
         (
             &["-config-file=s.json"],
             "failed to parse s.json: invalid character '}' looking for beginning of object key \
              string, at 1:8",
         ),
-        (&["-config-file=e.hcl", "-server"], "data_dir cannot be empty"),
+        (
+            &["-config-file=e.hcl", "-server"],
+            "data_dir cannot be empty",
+        ),
         (
             &["-dev", "extra", "-bootstrap-expect=3"],
             "Unexpected extra arguments: [extra -bootstrap-expect=3]",
@@ -764,7 +1020,10 @@ fn flags_are_validated_like_files() {
         ),
         (&["-server"], "data_dir cannot be empty"),
         (&[], "data_dir cannot be empty"),
-        (&["-dev", "-bootstrap-expect=3"], "'bootstrap_expect > 0' not allowed in dev mode"),
+        (
+            &["-dev", "-bootstrap-expect=3"],
+            "'bootstrap_expect > 0' not allowed in dev mode",
+        ),
         (
             &["-dev", "-hcl", "nosuch = 1"],
             "failed to parse -hcl[0]: 1 error occurred:\n\t* invalid config key nosuch, at \
@@ -780,7 +1039,10 @@ fn flags_are_validated_like_files() {
 #[test]
 fn all_mistakes_are_reported_at_once() {
     let files = [
-        ("a.hcl", "nosuch = 1\nbootstrap_expect = 3\nlog_level = \"loud\""),
+        (
+            "a.hcl",
+            "nosuch = 1\nbootstrap_expect = 3\nlog_level = \"loud\"",
+        ),
         ("b.hcl", "server = 1\nports { http = 70000 }"),
     ];
     let errors = agent(&["-config-file=a.hcl", "-config-file=b.hcl"], &files).unwrap_err();
@@ -796,7 +1058,10 @@ fn no_secret_is_shown() {
     )
     .unwrap();
     let shown = format!("{loaded:?} {:?}", args(&["-encrypt=s3cret"]));
-    assert!(!shown.contains("s3cret") && !shown.contains("pUqJrVy"), "{shown}");
+    assert!(
+        !shown.contains("s3cret") && !shown.contains("pUqJrVy"),
+        "{shown}"
+    );
 }
 
 /// Values of all types, for any key.
@@ -850,5 +1115,8 @@ proptest! {
 }
 
 fn keys() -> Vec<&'static str> {
-    table::rows().map(|row| row.key).filter(|key| !key.ends_with("1.9")).collect()
+    table::rows()
+        .map(|row| row.key)
+        .filter(|key| !key.ends_with("1.9"))
+        .collect()
 }

@@ -12,29 +12,65 @@ use super::{agent, to_hcl};
 /// Settings for keys that need others to have an effect, or that do not accept any value.
 const VALUES: &[(&str, &str)] = &[
     ("kv_replication", r#"kv_replication = { "app/" = "east" }"#),
-    ("ports.load_balancer", "server = false bootstrap_expect = 0 ports { load_balancer = 9 }"),
-    ("load_balancer", "load_balancer { service = \"web\" listen = \":1\" allow_on_server = true }"),
+    (
+        "ports.load_balancer",
+        "server = false bootstrap_expect = 0 ports { load_balancer = 9 }",
+    ),
+    (
+        "load_balancer",
+        "load_balancer { service = \"web\" listen = \":1\" allow_on_server = true }",
+    ),
     ("acl.down_policy", "acl { down_policy = \"deny\" }"),
-    ("http_config.block_endpoints", "http_config { block_endpoints = [\"/v1/kv\"] }"),
-    ("acl.default_policy", "acl { enabled = false default_policy = \"deny\" }"),
-    ("node_id", "node_id = \"4ab4b2a7-99a0-4a4c-8d3c-3a4b4b2a799a\""),
-    ("tagged_addresses", "tagged_addresses { lan = \"10.0.0.1\" }"),
+    (
+        "http_config.block_endpoints",
+        "http_config { block_endpoints = [\"/v1/kv\"] }",
+    ),
+    (
+        "acl.default_policy",
+        "acl { enabled = false default_policy = \"deny\" }",
+    ),
+    (
+        "node_id",
+        "node_id = \"4ab4b2a7-99a0-4a4c-8d3c-3a4b4b2a799a\"",
+    ),
+    (
+        "tagged_addresses",
+        "tagged_addresses { lan = \"10.0.0.1\" }",
+    ),
     ("bind_addr", "bind_addr = \"127.0.0.9\""),
     ("client_addr", "client_addr = \"127.0.0.9\""),
     ("addresses.dns", "addresses { dns = \"127.0.0.9\" }"),
     ("recursors", "recursors = [\"192.0.2.53\"]"),
-    ("dns_config.recursor_strategy", "dns_config { recursor_strategy = \"random\" }"),
-    ("addresses.grpc", "addresses { grpc = \"127.0.0.9\" } ports { grpc = 8502 }"),
-    ("addresses.grpc_tls", "addresses { grpc_tls = \"127.0.0.9\" }"),
+    (
+        "dns_config.recursor_strategy",
+        "dns_config { recursor_strategy = \"random\" }",
+    ),
+    (
+        "addresses.grpc",
+        "addresses { grpc = \"127.0.0.9\" } ports { grpc = 8502 }",
+    ),
+    (
+        "addresses.grpc_tls",
+        "addresses { grpc_tls = \"127.0.0.9\" }",
+    ),
     ("ports.grpc", "ports { grpc = 8502 }"),
     ("addresses.http", "addresses { http = \"127.0.0.9\" }"),
-    ("addresses.https", "addresses { https = \"127.0.0.9\" } ports { https = 8501 }"),
+    (
+        "addresses.https",
+        "addresses { https = \"127.0.0.9\" } ports { https = 8501 }",
+    ),
     ("advertise_addr", "advertise_addr = \"10.0.0.9\""),
     ("advertise_addr_ipv4", "advertise_addr_ipv4 = \"10.0.0.9\""),
     ("advertise_addr_ipv6", "advertise_addr_ipv6 = \"fd00::9\""),
     ("advertise_addr_wan", "advertise_addr_wan = \"10.0.0.9\""),
-    ("advertise_addr_wan_ipv4", "advertise_addr_wan_ipv4 = \"10.0.0.9\""),
-    ("advertise_addr_wan_ipv6", "advertise_addr_wan_ipv6 = \"fd00::9\""),
+    (
+        "advertise_addr_wan_ipv4",
+        "advertise_addr_wan_ipv4 = \"10.0.0.9\"",
+    ),
+    (
+        "advertise_addr_wan_ipv6",
+        "advertise_addr_wan_ipv6 = \"fd00::9\"",
+    ),
     ("unix_sockets.mode", "unix_sockets { mode = \"0600\" }"),
     ("retry_join", "retry_join = [\"127.0.0.1\"]"),
     ("serf_lan", "serf_lan = \"127.0.0.9\""),
@@ -44,38 +80,89 @@ const VALUES: &[(&str, &str)] = &[
     ("encrypt", "encrypt = \"pUqJrVyVRj5jsiYEkM/tFQ==\""),
     ("ports.server", "ports { server = 8310 }"),
     ("ports.https", "ports { https = 8501 }"),
-    ("ports.sidecar_min_port", "ports { sidecar_min_port = 21001 }"),
+    (
+        "ports.sidecar_min_port",
+        "ports { sidecar_min_port = 21001 }",
+    ),
     ("skip_leave_on_interrupt", "skip_leave_on_interrupt = false"),
     ("bootstrap", "bootstrap = true bootstrap_expect = 0"),
     ("log_level", "log_level = \"WARN\""),
-    ("tls.defaults.tls_min_version", "tls { defaults { tls_min_version = \"TLSv1_3\" } }"),
-    ("tls.https.tls_min_version", "tls { https { tls_min_version = \"TLSv1_3\" } }"),
+    (
+        "tls.defaults.tls_min_version",
+        "tls { defaults { tls_min_version = \"TLSv1_3\" } }",
+    ),
+    (
+        "tls.https.tls_min_version",
+        "tls { https { tls_min_version = \"TLSv1_3\" } }",
+    ),
     (
         "http_config.allow_write_http_from",
         "http_config { allow_write_http_from = [\"10.0.0.0/8\"] }",
     ),
-    ("dns_config.service_ttl", "dns_config { service_ttl { web = \"5s\" } }"),
-    ("feature_gates.bootstrap", "feature_gates { bootstrap { \"consul-ai\" = true } }"),
+    (
+        "dns_config.service_ttl",
+        "dns_config { service_ttl { web = \"5s\" } }",
+    ),
+    (
+        "feature_gates.bootstrap",
+        "feature_gates { bootstrap { \"consul-ai\" = true } }",
+    ),
     ("flap.enabled", "flap { enabled = true }"),
     ("flap.penalty", "flap { enabled = true penalty = 7 }"),
-    ("flap.half_life", "flap { enabled = true half_life = \"7s\" }"),
+    (
+        "flap.half_life",
+        "flap { enabled = true half_life = \"7s\" }",
+    ),
     ("flap.ceiling", "flap { enabled = true ceiling = 9000 }"),
-    ("flap.suppress_threshold", "flap { enabled = true suppress_threshold = 2600 }"),
-    ("flap.reuse_threshold", "flap { enabled = true reuse_threshold = 1100 }"),
-    ("serf_lan_allowed_cidrs", "serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]"),
-    ("serf_wan_allowed_cidrs", "serf_wan_allowed_cidrs = [\"10.0.0.0/8\"]"),
-    ("limits.request_limits.mode", "limits { request_limits { mode = \"enforcing\" } }"),
-    ("tls.internal_rpc.tls_min_version", "tls { internal_rpc { tls_min_version = \"TLSv1_3\" } }"),
-    ("tls.grpc.tls_min_version", "tls { grpc { tls_min_version = \"TLSv1_3\" } }"),
-    ("default_intention_policy", "default_intention_policy = \"deny\""),
-    ("connect.ca_config", "connect { ca_config { leaf_cert_ttl = \"1h\" } }"),
+    (
+        "flap.suppress_threshold",
+        "flap { enabled = true suppress_threshold = 2600 }",
+    ),
+    (
+        "flap.reuse_threshold",
+        "flap { enabled = true reuse_threshold = 1100 }",
+    ),
+    (
+        "serf_lan_allowed_cidrs",
+        "serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]",
+    ),
+    (
+        "serf_wan_allowed_cidrs",
+        "serf_wan_allowed_cidrs = [\"10.0.0.0/8\"]",
+    ),
+    (
+        "limits.request_limits.mode",
+        "limits { request_limits { mode = \"enforcing\" } }",
+    ),
+    (
+        "tls.internal_rpc.tls_min_version",
+        "tls { internal_rpc { tls_min_version = \"TLSv1_3\" } }",
+    ),
+    (
+        "tls.grpc.tls_min_version",
+        "tls { grpc { tls_min_version = \"TLSv1_3\" } }",
+    ),
+    (
+        "default_intention_policy",
+        "default_intention_policy = \"deny\"",
+    ),
+    (
+        "connect.ca_config",
+        "connect { ca_config { leaf_cert_ttl = \"1h\" } }",
+    ),
     ("audit.sink", "audit { sink \"a\" { path = \"a\" } }"),
-    ("hardened", "hardened = true encrypt = \"pUqJrVyVRj5jsiYEkM/tFQ==\""),
+    (
+        "hardened",
+        "hardened = true encrypt = \"pUqJrVyVRj5jsiYEkM/tFQ==\"",
+    ),
     (
         "ui_config.dashboard_url_templates",
         "ui_config { dashboard_url_templates { service = \"http://a\" } }",
     ),
-    ("ui_config.content_path", "ui_config { content_path = \"/pages/\" }"),
+    (
+        "ui_config.content_path",
+        "ui_config { content_path = \"/pages/\" }",
+    ),
 ];
 
 /// Settings that a key needs to have an effect. They are set in both configurations.
@@ -151,15 +238,23 @@ fn every_used_key_has_a_reader_outside_of_this_crate() {
                 let required = REQUIRED.iter().find(|(key, _)| *key == row.key);
                 let required = required.map_or("", |(_, hcl)| hcl);
                 let both = format!("{required}\n{}", fragment(row));
-                let baseline = baselines.entry(required).or_insert_with(|| fields(required));
+                let baseline = baselines
+                    .entry(required)
+                    .or_insert_with(|| fields(required));
                 difference(baseline, &fields(&both))
             }
         };
-        if !changed.iter().any(|field| sources.iter().any(|source| field.is_read_in(source))) {
+        if !changed
+            .iter()
+            .any(|field| sources.iter().any(|source| field.is_read_in(source)))
+        {
             unread.insert(row.key, changed);
         }
     }
-    assert!(unread.is_empty(), "marked as used, but without a reader: {unread:#?}");
+    assert!(
+        unread.is_empty(),
+        "marked as used, but without a reader: {unread:#?}"
+    );
 }
 
 #[test]
@@ -173,13 +268,19 @@ fn a_key_without_effect_changes_nothing_that_the_agent_reads() {
             continue;
         }
         // Nor is there anything to compare if the value is refused.
-        let Some(changed) = try_fields(&fragment(row)) else { continue };
+        let Some(changed) = try_fields(&fragment(row)) else {
+            continue;
+        };
         let read = difference(&defaults, &changed);
-        let read =
-            read.into_iter().find(|field| sources.iter().any(|source| field.is_read_in(source)));
+        let read = read
+            .into_iter()
+            .find(|field| sources.iter().any(|source| field.is_read_in(source)));
         effective.extend(read.map(|field| (row.key, field)));
     }
-    assert!(effective.is_empty(), "the agent wrongly warns of keys: {effective:#?}");
+    assert!(
+        effective.is_empty(),
+        "the agent wrongly warns of keys: {effective:#?}"
+    );
 }
 
 #[test]
@@ -194,7 +295,11 @@ fn is_read_in_finds_readers_of_a_field() {
         ("config.raft.trailing_logs()", false),
         ("let raft: RaftConfig = Default::default();", false),
     ] {
-        assert_eq!(raft.is_read_in(&Source::new(source.to_owned())), expected, "{source}");
+        assert_eq!(
+            raft.is_read_in(&Source::new(source.to_owned())),
+            expected,
+            "{source}"
+        );
     }
 }
 
@@ -209,7 +314,11 @@ struct Field {
 impl Field {
     fn new(parent: &str, parent_type: &str, name: &str) -> Field {
         let [parent, parent_type, name] = [parent, parent_type, name].map(str::to_owned);
-        Field { parent, parent_type, name }
+        Field {
+            parent,
+            parent_type,
+            name,
+        }
     }
 
     /// Whether a file that knows the struct reads a field of this name.
@@ -242,7 +351,10 @@ impl Source {
 
     /// True if the file contains the word, and not just as the start of a longer one.
     fn has_word(&self, word: &str) -> bool {
-        self.text.split(word).skip(1).any(|after| !after.starts_with(is_in_word))
+        self.text
+            .split(word)
+            .skip(1)
+            .any(|after| !after.starts_with(is_in_word))
     }
 }
 
@@ -266,12 +378,17 @@ fn agent_sources() -> Vec<Source> {
         "agent/operations",
         "agent/telemetry",
     ];
-    parts.iter().flat_map(|name| sources(&crates.join(name).join("src"))).collect()
+    parts
+        .iter()
+        .flat_map(|name| sources(&crates.join(name).join("src")))
+        .collect()
 }
 
 /// The fields that differ between the two.
 fn difference(base: &FieldValues, other: &FieldValues) -> BTreeSet<Field> {
-    let fields = base.symmetric_difference(other).filter_map(|(path, _)| path.last().cloned());
+    let fields = base
+        .symmetric_difference(other)
+        .filter_map(|(path, _)| path.last().cloned());
     // The agent shows all settings, which is no effect.
     fields.filter(|field| field.name != "settings").collect()
 }
@@ -341,17 +458,23 @@ fn try_fields(hcl: &str) -> Option<FieldValues> {
             value_of = None;
         }
         within.truncate(depth.saturating_sub(1));
-        let Some((name, value)) = text.split_once(": ") else { continue };
-        let (parent, parent_type) =
-            within.last().map_or(("", "RuntimeConfig"), |(field, kind)| (&field.name, kind));
+        let Some((name, value)) = text.split_once(": ") else {
+            continue;
+        };
+        let (parent, parent_type) = within
+            .last()
+            .map_or(("", "RuntimeConfig"), |(field, kind)| (&field.name, kind));
         let field = Field::new(parent, parent_type, name);
         let kind = value.strip_suffix(" {").filter(|kind| !kind.is_empty());
         if let Some(kind) = kind {
             within.push((field, kind));
             continue;
         }
-        let path: Vec<Field> =
-            within.iter().map(|(around, _)| around.clone()).chain([field]).collect();
+        let path: Vec<Field> = within
+            .iter()
+            .map(|(around, _)| around.clone())
+            .chain([field])
+            .collect();
         fields.insert(path.clone(), value.to_owned());
         value_of = Some((depth, path));
     }

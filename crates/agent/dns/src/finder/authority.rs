@@ -27,5 +27,9 @@ pub fn soa(source: &Source, domain: &str) -> Option<Record> {
 pub fn soa_reply(source: &Source, domain: &str, servers: Vec<(Record, Vec<Record>)>) -> Reply {
     let (authority, glue): (_, Vec<_>) = servers.into_iter().unzip();
     let additional = glue.into_iter().flatten().collect();
-    Reply { authority, additional, ..Reply::of(soa(source, domain)) }
+    Reply {
+        authority,
+        additional,
+        ..Reply::of(soa(source, domain))
+    }
 }

@@ -80,17 +80,38 @@ impl Finder<'_> {
             TYPE_SOA if !local.is_reverse => {
                 authority::soa_reply(source, &local.domain, finder.name_servers())
             }
-            TYPE_NS if !local.is_reverse => {
-                Reply { answers: finder.name_servers(), ..Reply::empty(Code::NoError) }
-            }
+            TYPE_NS if !local.is_reverse => Reply {
+                answers: finder.name_servers(),
+                ..Reply::empty(Code::NoError)
+            },
             _ => finder.reply(request, &local.lookup),
         };
         finder.check_found(!reply.answers.is_empty());
-        let Finder { instances, mut findings, is_for_subnet, .. } = finder;
-        let is_whole = instances.iter().max().is_some_and(|last| last + 1 == reply.answers.len());
-        let read = finder.service_read.filter(|_| is_whole && finder.aliases_left == ALIASES_MAX);
-        findings.basis = read.map(|(query, index)| Basis { query, index, instances });
-        (Reply { is_for_subnet, ..reply }, findings)
+        let Finder {
+            instances,
+            mut findings,
+            is_for_subnet,
+            ..
+        } = finder;
+        let is_whole = instances
+            .iter()
+            .max()
+            .is_some_and(|last| last + 1 == reply.answers.len());
+        let read = finder
+            .service_read
+            .filter(|_| is_whole && finder.aliases_left == ALIASES_MAX);
+        findings.basis = read.map(|(query, index)| Basis {
+            query,
+            index,
+            instances,
+        });
+        (
+            Reply {
+                is_for_subnet,
+                ..reply
+            },
+            findings,
+        )
     }
 
     fn reply(&mut self, request: &Request, lookup: &Lookup) -> Reply {
@@ -119,7 +140,10 @@ impl Finder<'_> {
                 let record = Record::new(owner, ttl_s, Data::Ip(*ip));
                 match qtype != TYPE_TXT && has_address(qtype, *ip) {
                     true => Reply::of([record]),
-                    false => Reply { additional: vec![record], ..Reply::empty(Code::NoError) },
+                    false => Reply {
+                        additional: vec![record],
+                        ..Reply::empty(Code::NoError)
+                    },
                 }
             }
             Lookup::Virtual(_) => Reply::of(self.addresses_of(owner, lookup, qtype, 0)),
@@ -140,7 +164,12 @@ impl Finder<'_> {
                 return true;
             }
             Some(None) => {}
-            None => _ = self.findings.needs.insert(Need::Datacenter(label.to_owned())),
+            None => {
+                _ = self
+                    .findings
+                    .needs
+                    .insert(Need::Datacenter(label.to_owned()))
+            }
         }
         false
     }
@@ -160,7 +189,11 @@ impl Finder<'_> {
             TYPE_SRV => self.srv_reply(owner, live, ttl_s),
             qtype => Reply::of(self.addresses(owner, hosts, qtype, ttl_s, 0)),
         };
-        if reply.answers.is_empty() { self.nothing(Code::NoError) } else { reply }
+        if reply.answers.is_empty() {
+            self.nothing(Code::NoError)
+        } else {
+            reply
+        }
     }
 
     /// The domain in lower case, for SOA records and the names of name servers.
@@ -177,7 +210,9 @@ impl Finder<'_> {
             None => {
                 let known = (self.scope == Scope::Home).then(|| source.memory.answer(&query));
                 let Some(body) = known.flatten() else {
-                    self.findings.needs.insert(Need::Rows(self.scope.clone(), query.into()));
+                    self.findings
+                        .needs
+                        .insert(Need::Rows(self.scope.clone(), query.into()));
                     return T::default();
                 };
                 Some(body)
@@ -195,7 +230,10 @@ impl Finder<'_> {
     /// No records, and the SOA record, which says how long resolvers may cache that.
     fn nothing(&self, code: Code) -> Reply {
         let authority = Vec::from_iter(authority::soa(self.source, self.domain));
-        Reply { authority, ..Reply::empty(code) }
+        Reply {
+            authority,
+            ..Reply::empty(code)
+        }
     }
 
     /// Some of the servers, each with its address.
@@ -206,8 +244,14 @@ impl Finder<'_> {
         let named = live.iter().filter_map(|live| {
             let name = self.node_name(&live.node, &zone)?;
             let glue = address_data(&live.node.address);
-            let glue = glue.map(|data| Record::new(&name, ttl_s, data)).into_iter().collect();
-            Some((Record::new(&Name::parse(self.domain)?, ttl_s, Data::Ns(name)), glue))
+            let glue = glue
+                .map(|data| Record::new(&name, ttl_s, data))
+                .into_iter()
+                .collect();
+            Some((
+                Record::new(&Name::parse(self.domain)?, ttl_s, Data::Ns(name)),
+                glue,
+            ))
         });
         named.take(NAME_SERVERS_MAX).collect()
     }
@@ -215,15 +259,26 @@ impl Finder<'_> {
     /// The instances that a name stands for, and how long resolvers may cache them.
     fn instances_of(&mut self, lookup: &Lookup) -> (Vec<InstanceStatus>, u32) {
         let (live, service) = match lookup {
-            Lookup::Service { service, tag, connect } => {
-                (self.live(service, tag.as_deref(), *connect), service)
-            }
+            Lookup::Service {
+                service,
+                tag,
+                connect,
+            } => (self.live(service, tag.as_deref(), *connect), service),
             Lookup::Ingress(service) => {
-                let consumer = Consumer::Dns { only_passing: self.source.config.dns.only_passing };
-                let read = ServiceRead { service: service.clone(), ..ServiceRead::default() };
+                let consumer = Consumer::Dns {
+                    only_passing: self.source.config.dns.only_passing,
+                };
+                let read = ServiceRead {
+                    service: service.clone(),
+                    ..ServiceRead::default()
+                };
                 let all = self.ask(query::ingress(read));
                 let live = all.iter().map(Instance::status);
-                (live.filter(|gateway| !consumer.excludes(&gateway.status)).collect(), service)
+                (
+                    live.filter(|gateway| !consumer.excludes(&gateway.status))
+                        .collect(),
+                    service,
+                )
             }
             Lookup::Prepared(name) => return self.execute(name).unwrap_or_default(),
             _ => return Default::default(),
@@ -239,7 +294,9 @@ impl Finder<'_> {
             return None;
         };
         self.findings.has_failed |= result.is_none();
-        let found = result.as_ref().filter(|found| !found.instances.is_empty())?;
+        let found = result
+            .as_ref()
+            .filter(|found| !found.instances.is_empty())?;
         self.is_for_subnet = true;
         self.scope = match self.is_home(&found.datacenter) {
             true => Scope::Home,
@@ -258,21 +315,38 @@ impl Finder<'_> {
         connect: bool,
     ) -> Vec<InstanceStatus> {
         let tags = tag.into_iter().map(str::to_owned).collect();
-        let read = ServiceRead { service: service.clone(), tags, passing: false, connect };
+        let read = ServiceRead {
+            service: service.clone(),
+            tags,
+            passing: false,
+            connect,
+        };
         let typed = query::statuses(read.clone());
         let query = typed.query.clone().into();
         // The index comes first: the rows may be newer than it, but not older.
         let index = (self.scope == Scope::Home).then(|| self.source.memory.index(&query));
         self.service_read = index.flatten().map(|at| (query, at));
         let mut live = self.ask(typed);
-        let consumer = Consumer::Dns { only_passing: self.source.config.dns.only_passing };
+        let consumer = Consumer::Dns {
+            only_passing: self.source.config.dns.only_passing,
+        };
         let is_failing = |instance: &InstanceStatus| consumer.excludes(&instance.status);
         let may_panic = live.iter().any(is_failing)
-            && live.iter().any(|instance| panic_threshold(&instance.service).is_some());
+            && live
+                .iter()
+                .any(|instance| panic_threshold(&instance.service).is_some());
         // Only the checks tell maintenance from a failure.
-        let all = if may_panic { self.ask(query::instances(read)) } else { Vec::new() };
+        let all = if may_panic {
+            self.ask(query::instances(read))
+        } else {
+            Vec::new()
+        };
         if consumer.mass_failure(all.iter()).is_some() {
-            live = all.iter().filter(|it| !is_in_maintenance(it)).map(Instance::status).collect();
+            live = all
+                .iter()
+                .filter(|it| !is_in_maintenance(it))
+                .map(Instance::status)
+                .collect();
         } else {
             live.retain(|instance| !is_failing(instance));
         }
@@ -312,7 +386,9 @@ impl Finder<'_> {
             return found;
         }
         for (name, node) in aliases {
-            let Some(target) = self.name_from(node, name) else { continue };
+            let Some(target) = self.name_from(node, name) else {
+                continue;
+            };
             self.findings.has_failed = false;
             found = self.alias(owner, target, qtype, ttl_s, depth);
             // Another instance may lead to a datacenter that answers.
@@ -354,7 +430,9 @@ impl Finder<'_> {
             return Vec::new();
         }
         self.aliases_left -= 1;
-        let Some(local) = local_name(name, &self.source.config) else { return Vec::new() };
+        let Some(local) = local_name(name, &self.source.config) else {
+            return Vec::new();
+        };
         let before = replace(&mut self.scope, Scope::Home);
         let records = self.addresses_of(name, &local.lookup, qtype, depth);
         self.check_found(!records.is_empty());
@@ -403,22 +481,32 @@ impl Finder<'_> {
         let mut seen = BTreeMap::new();
         let mut answers = Vec::new();
         for one in live {
-            let Some((target, additional)) = self.target(one, ttl_s) else { continue };
+            let Some((target, additional)) = self.target(one, ttl_s) else {
+                continue;
+            };
             let weights = one.service.weights;
             let is_passing = one.status == CheckStatus::Passing;
-            let weight = if is_passing { weights.passing } else { weights.warning };
+            let weight = if is_passing {
+                weights.passing
+            } else {
+                weights.warning
+            };
             let data = Data::Srv {
                 weight: u16::try_from(weight.max(0)).unwrap_or(u16::MAX),
                 port: u16::try_from(one.service.port).unwrap_or(0),
                 target,
             };
             let record = Record::new(owner, ttl_s, data);
-            self.instances.push(*seen.entry(record.clone()).or_insert_with(|| {
-                answers.push((record, additional));
-                answers.len() - 1
-            }));
+            self.instances
+                .push(*seen.entry(record.clone()).or_insert_with(|| {
+                    answers.push((record, additional));
+                    answers.len() - 1
+                }));
         }
-        Reply { answers, ..Reply::empty(Code::NoError) }
+        Reply {
+            answers,
+            ..Reply::empty(Code::NoError)
+        }
     }
 
     /// The name of an instance's host, and the records that resolve it.
@@ -433,7 +521,9 @@ impl Finder<'_> {
                 let (needs, has_failed) =
                     (take(&mut self.findings.needs), self.findings.has_failed);
                 let followed = self.follow(&name, TYPE_ANY, 1);
-                self.findings.optional_needs.extend(replace(&mut self.findings.needs, needs));
+                self.findings
+                    .optional_needs
+                    .extend(replace(&mut self.findings.needs, needs));
                 self.findings.has_failed = has_failed;
                 return Some((name, followed));
             }
@@ -470,15 +560,24 @@ impl Finder<'_> {
         }
         let has_texts = [TYPE_A, TYPE_AAAA, TYPE_CNAME].contains(&qtype);
         let additional = if has_texts { texts } else { Vec::new() };
-        Reply { additional, ..Reply::of(records) }
+        Reply {
+            additional,
+            ..Reply::of(records)
+        }
     }
 
     /// The name of the node that has an address, else of the service.
     fn pointer(&mut self, address: IpAddr) -> Option<Name> {
         let (node, services) = self.ask(query::node_at(address))?;
-        let Some(service) = services.first() else { return self.node_name(&node, &self.zone()) };
+        let Some(service) = services.first() else {
+            return self.node_name(&node, &self.zone());
+        };
         let datacenter = self.datacenter(&node);
-        Name::parse(&format!("{}.service.{datacenter}.{}", service.service, self.zone()))
+        Name::parse(&format!(
+            "{}.service.{datacenter}.{}",
+            service.service,
+            self.zone()
+        ))
     }
 
     /// The datacenter whose catalog has a node. After a restore, the row may name another one.

@@ -47,11 +47,25 @@ fn catalog(services: &[(&str, &str)]) -> View {
     let mut store = Store::default();
     for (name, address) in services.iter().rev() {
         let (id, service) = (format!("{name} {address}").into(), (*name).into());
-        let row = ServiceRow { id, service, address: (*address).into(), ..ServiceRow::default() };
+        let row = ServiceRow {
+            id,
+            service,
+            address: (*address).into(),
+            ..ServiceRow::default()
+        };
         put(&mut store, node(name, address, &[]), Some(row), Vec::new());
     }
-    let row = ServiceRow { id: "plain".into(), service: "plain".into(), ..ServiceRow::default() };
-    put(&mut store, node("host", services[0].1, &[]), Some(row), Vec::new());
+    let row = ServiceRow {
+        id: "plain".into(),
+        service: "plain".into(),
+        ..ServiceRow::default()
+    };
+    put(
+        &mut store,
+        node("host", services[0].1, &[]),
+        Some(row),
+        Vec::new(),
+    );
     store.view()
 }
 
@@ -68,16 +82,27 @@ fn fetch(need: Need, fetched: &mut Fetched) {
             fetched.datacenters.insert(label, scope);
         }
         Need::Rows(scope, query) => {
-            fetched.unanswered.extend((scope == Scope::All).then(|| "mute".to_owned()));
+            fetched
+                .unanswered
+                .extend((scope == Scope::All).then(|| "mute".to_owned()));
             let is_silent = scope == Scope::Remote("mute".into());
             let body = (!is_silent).then(|| west.body(&query, &Rights::All));
             fetched.rows.push((scope, *query, body));
         }
         Need::Execution(scope, name) => {
-            let read = ServiceRead { service: name.as_str().into(), ..ServiceRead::default() };
+            let read = ServiceRead {
+                service: name.as_str().into(),
+                ..ServiceRead::default()
+            };
             let body = west.body(&query::instances(read).query.into(), &Rights::All);
-            let Body::Catalog(CatalogBody::Instances(instances)) = body else { panic!("no rows") };
-            let found = Execution { instances, datacenter: "west".into(), ..Execution::default() };
+            let Body::Catalog(CatalogBody::Instances(instances)) = body else {
+                panic!("no rows")
+            };
+            let found = Execution {
+                instances,
+                datacenter: "west".into(),
+                ..Execution::default()
+            };
             let found = (name != "mute").then(|| Arc::new(found));
             fetched.executions.insert((scope, name), found);
         }
@@ -90,18 +115,44 @@ fn lookup(question: &str, seed: u64) -> String {
     let mut source = source(catalog(HOME), &config("alt_domain = \"alt\""));
     let mut sets = RecordSets::default();
     let message = loop {
-        match respond(&bytes, transport, &source, &mut Shuffler::new(seed), Some(&mut sets)).1 {
+        match respond(
+            &bytes,
+            transport,
+            &source,
+            &mut Shuffler::new(seed),
+            Some(&mut sets),
+        )
+        .1
+        {
             Response::Answer(bytes) => break Message::from_vec(&bytes).unwrap(),
             Response::Missing(missing) => {
-                missing.needs.into_iter().for_each(|need| fetch(need, &mut source.fetched));
+                missing
+                    .needs
+                    .into_iter()
+                    .for_each(|need| fetch(need, &mut source.fetched));
             }
             other => panic!("no answer: {other:?}"),
         }
     };
     source.fetched = Fetched::default();
-    let again = respond(&bytes, transport, &source, &mut Shuffler::new(seed), Some(&mut sets)).1;
-    assert!(matches!(again, Response::Missing(_)), "{question} is answered from a cache");
-    let short = |record| show(record).trim().replace(" 0 IN", "").replace(".consul.", "");
+    let again = respond(
+        &bytes,
+        transport,
+        &source,
+        &mut Shuffler::new(seed),
+        Some(&mut sets),
+    )
+    .1;
+    assert!(
+        matches!(again, Response::Missing(_)),
+        "{question} is answered from a cache"
+    );
+    let short = |record| {
+        show(record)
+            .trim()
+            .replace(" 0 IN", "")
+            .replace(".consul.", "")
+    };
     let mut additional = Vec::from_iter(message.additionals.iter().map(short));
     additional.sort();
     let code = format!("{:?}", message.metadata.response_code);
@@ -112,7 +163,11 @@ fn lookup(question: &str, seed: u64) -> String {
 fn check(question: &str, expected: &str) {
     let (name, kind) = question.split_once(' ').unwrap();
     for seed in 0..4 {
-        assert_eq!(lookup(&format!("{name}.consul {kind}"), seed), expected, "{question}");
+        assert_eq!(
+            lookup(&format!("{name}.consul {kind}"), seed),
+            expected,
+            "{question}"
+        );
     }
 }
 
@@ -132,14 +187,25 @@ fn an_alias_into_another_datacenter_or_to_a_query_has_its_address() {
         }
     }
     let alias = "NoError, to-west.service CNAME db.service.west";
-    check("to-west.service AAAA", &format!("{alias}, db.service.west AAAA fd00::2"));
-    assert_eq!(lookup("to-west.service.consul ANY", 0).matches(", db.service.west A").count(), 2);
+    check(
+        "to-west.service AAAA",
+        &format!("{alias}, db.service.west AAAA fd00::2"),
+    );
+    assert_eq!(
+        lookup("to-west.service.consul ANY", 0)
+            .matches(", db.service.west A")
+            .count(),
+        2
+    );
     check(
         "to-query.service SRV",
         "NoError, to-query.service SRV 1 1 0 db.query, +db.query A 10.0.2.1, \
          +db.query AAAA fd00::2",
     );
-    check("to-nowhere.service A", "NoError, to-nowhere.service CNAME db.service.nowhere");
+    check(
+        "to-nowhere.service A",
+        "NoError, to-nowhere.service CNAME db.service.nowhere",
+    );
 }
 
 #[test]
@@ -148,7 +214,10 @@ fn a_local_name_never_gets_the_address_of_a_remote_instance() {
         let expected = format!("NoError, {name} CNAME db.service.west, db.service.west A 10.0.2.1");
         check(&format!("{name} A"), &expected);
     }
-    check("near.query CNAME", "NoError, near.query CNAME db.service.west");
+    check(
+        "near.query CNAME",
+        "NoError, near.query CNAME db.service.west",
+    );
     check(
         "near.query SRV",
         "NoError, near.query SRV 1 1 0 db.service.west, +db.service.west A 10.0.2.1, \
@@ -184,12 +253,18 @@ fn a_chain_keeps_its_address_in_a_short_answer_and_a_circle_ends() {
 fn a_silent_target_fails_only_an_answer_that_needs_its_address() {
     check("to-mute.service A", "ServFail");
     check("to-mute-query.service A", "ServFail");
-    check("to-mute.service SRV", "NoError, to-mute.service SRV 1 1 0 db.service.mute");
+    check(
+        "to-mute.service SRV",
+        "NoError, to-mute.service SRV 1 1 0 db.service.mute",
+    );
     check(
         "either.service A",
         "NoError, either.service CNAME db.service.west, db.service.west A 10.0.2.1",
     );
-    check("to-none-of-all.service A", "ServFail, +to-none-of-all.service TXT \"unanswered=mute\"");
+    check(
+        "to-none-of-all.service A",
+        "ServFail, +to-none-of-all.service TXT \"unanswered=mute\"",
+    );
     check(
         "to-all.service A",
         "NoError, to-all.service CNAME db.service.all, db.service.all A 10.0.2.1, \
@@ -200,20 +275,48 @@ fn a_silent_target_fails_only_an_answer_that_needs_its_address() {
 #[test]
 fn a_name_from_another_datacenter_keeps_its_meaning() {
     let config = config("alt_domain = \"alt\"");
-    let long = format!("{}{}.service.consul", "abcdefghi.".repeat(23), "x".repeat(7));
+    let long = format!(
+        "{}{}.service.consul",
+        "abcdefghi.".repeat(23),
+        "x".repeat(7)
+    );
     for (name, datacenter, expected) in [
-        ("v1.Db.service.consul", "west", Some("v1.Db.service.west.consul")),
+        (
+            "v1.Db.service.consul",
+            "west",
+            Some("v1.Db.service.west.consul"),
+        ),
         ("db.query.alt", "west", Some("db.query.west.alt")),
         ("_db._tcp.consul", "west", Some("_db._tcp.west.consul")),
-        ("db.service.consul", "node", Some("db.service.node.dc.consul")),
-        ("_db._tcp.consul", "node", Some("_db._tcp.service.node.dc.consul")),
-        ("db.service.dc1.dc.consul", "west", Some("db.service.dc1.dc.consul")),
-        ("db.service.north.consul", "west", Some("db.service.north.consul")),
+        (
+            "db.service.consul",
+            "node",
+            Some("db.service.node.dc.consul"),
+        ),
+        (
+            "_db._tcp.consul",
+            "node",
+            Some("_db._tcp.service.node.dc.consul"),
+        ),
+        (
+            "db.service.dc1.dc.consul",
+            "west",
+            Some("db.service.dc1.dc.consul"),
+        ),
+        (
+            "db.service.north.consul",
+            "west",
+            Some("db.service.north.consul"),
+        ),
         ("0a000001.addr.consul", "west", Some("0a000001.addr.consul")),
         ("db.example.com", "west", Some("db.example.com")),
         (&long, "west", None),
     ] {
         let found = in_datacenter(Name::parse(name).unwrap(), datacenter, &config);
-        assert_eq!(found, expected.and_then(Name::parse), "{name} of {datacenter}");
+        assert_eq!(
+            found,
+            expected.and_then(Name::parse),
+            "{name} of {datacenter}"
+        );
     }
 }

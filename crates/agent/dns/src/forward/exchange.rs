@@ -43,8 +43,19 @@ pub async fn ask(
     let refuses = [Code::FormErr, Code::NotImp].map(|code| Some(code as u16));
     if question.request.edns.is_some() && refuses.contains(&super::code(&answer)) {
         // An old server does not know extensions. Source: RFC 6891, 7.
-        let request = &Request { edns: None, ..question.request.clone() };
-        return Box::pin(ask(server, &Question { request, ..*question }, time_max)).await;
+        let request = &Request {
+            edns: None,
+            ..question.request.clone()
+        };
+        return Box::pin(ask(
+            server,
+            &Question {
+                request,
+                ..*question
+            },
+            time_max,
+        ))
+        .await;
     }
     let flags = answer.get(2..).and_then(|mut rest| read_u16(&mut rest));
     if flags.is_none_or(|flags| flags & FLAG_TRUNCATED == 0) {
@@ -58,7 +69,9 @@ pub async fn ask(
 }
 
 fn encode(question: &Question<'_>) -> Vec<u8> {
-    let Request { flags, class, edns, .. } = question.request;
+    let Request {
+        flags, class, edns, ..
+    } = question.request;
     let id = u16::try_from(random_u64() >> 48).unwrap_or_default();
     let mut writer = Writer::new(false);
     let extensions = u16::from(edns.is_some());
@@ -71,7 +84,11 @@ fn encode(question: &Question<'_>) -> Vec<u8> {
     if let Some(edns) = edns {
         let least = u16::try_from(UDP_BYTES).unwrap_or(UDP_ANSWER_BYTES_MAX);
         let payload_bytes = edns.payload_bytes.clamp(least, UDP_ANSWER_BYTES_MAX);
-        let flags = if edns.dnssec_ok { EDNS_FLAG_DNSSEC_OK } else { 0 };
+        let flags = if edns.dnssec_ok {
+            EDNS_FLAG_DNSSEC_OK
+        } else {
+            0
+        };
         writer.edns(payload_bytes, flags.into(), edns, false);
     }
     writer.out
@@ -99,10 +116,16 @@ async fn by_udp(server: SocketAddr, question: &[u8]) -> Result<Vec<u8>, Error> {
 async fn by_tcp(server: SocketAddr, question: &[u8]) -> Result<Vec<u8>, Error> {
     let mut stream = TcpStream::connect(server).await?;
     let length = u16::try_from(question.len()).map_err(|_| ErrorKind::InvalidInput)?;
-    stream.write_all(&[&length.to_be_bytes(), question].concat()).await?;
+    stream
+        .write_all(&[&length.to_be_bytes(), question].concat())
+        .await?;
     let mut answer = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut answer).await?;
-    if answers(&answer, question) { Ok(answer) } else { Err(ErrorKind::InvalidData.into()) }
+    if answers(&answer, question) {
+        Ok(answer)
+    } else {
+        Err(ErrorKind::InvalidData.into())
+    }
 }
 
 /// True if a packet answers the question. A server that did not understand it may leave it out.
@@ -132,7 +155,15 @@ impl Head {
         let (mut rest, mut body) = (message, message.get(HEADER_BYTES..)?);
         let (id, flags) = (read_u16(&mut rest)?, read_u16(&mut rest)?);
         let has_question = read_u16(&mut rest)? > 0;
-        let question = if has_question { Some(read_question(&mut body)?) } else { None };
-        Some(Head { id, flags, question })
+        let question = if has_question {
+            Some(read_question(&mut body)?)
+        } else {
+            None
+        };
+        Some(Head {
+            id,
+            flags,
+            question,
+        })
     }
 }

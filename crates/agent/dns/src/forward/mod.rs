@@ -76,7 +76,10 @@ pub struct Forwarder {
 impl Default for Forwarder {
     fn default() -> Forwarder {
         let slots = ClientSlots::new(FORWARDS_MAX, FORWARD_TIME_MIN);
-        Forwarder { slots, is_failing: AtomicBool::new(false) }
+        Forwarder {
+            slots,
+            is_failing: AtomicBool::new(false),
+        }
     }
 }
 
@@ -88,9 +91,15 @@ impl Forwarder {
         forward: Forward,
         config: &RuntimeConfig,
     ) -> Vec<u8> {
-        let Forward { request, limits, alias } = forward;
+        let Forward {
+            request,
+            limits,
+            alias,
+        } = forward;
         let slot = self.slots.take(client, CancellationToken::new());
-        let answer = slot.ended.run_until_cancelled(self.resolve(&request, limits, alias, config));
+        let answer = slot
+            .ended
+            .run_until_cancelled(self.resolve(&request, limits, alias, config));
         answer.await.unwrap_or_else(|| failed(&request, limits))
     }
 
@@ -103,20 +112,43 @@ impl Forwarder {
     ) -> Vec<u8> {
         let Some((mut reply, target)) = alias else {
             let (name, qtype, bytes_max) = (&request.name, request.qtype, limits.bytes_max);
-            let question = Question { request, name, qtype, bytes_max };
+            let question = Question {
+                request,
+                name,
+                qtype,
+                bytes_max,
+            };
             return match self.ask(config, &question).await {
                 Some(answer) => passed_on(request, answer),
                 None => failed(request, limits),
             };
         };
-        let qtype = if request.qtype == TYPE_AAAA { TYPE_AAAA } else { TYPE_A };
-        let question = Question { request, name: &target, qtype, bytes_max: TCP_BYTES_MAX };
+        let qtype = if request.qtype == TYPE_AAAA {
+            TYPE_AAAA
+        } else {
+            TYPE_A
+        };
+        let question = Question {
+            request,
+            name: &target,
+            qtype,
+            bytes_max: TCP_BYTES_MAX,
+        };
         // Without an answer the client gets the alias alone, which it may resolve itself.
         let answer = self.ask(config, &question).await.unwrap_or_default();
-        let found = records::addresses(&answer).into_iter().map(|record| (record, Vec::new()));
+        let found = records::addresses(&answer)
+            .into_iter()
+            .map(|record| (record, Vec::new()));
         reply.answers.extend(found);
         let answers_max = limits.answers_max.max(FOLLOWED_ANSWERS_MAX);
-        encode(request, &reply, Limits { answers_max, ..limits })
+        encode(
+            request,
+            &reply,
+            Limits {
+                answers_max,
+                ..limits
+            },
+        )
     }
 
     /// The first answer that has records, or says that there is no such name.
@@ -142,7 +174,10 @@ impl Forwarder {
         }
         if self.is_failing.swap(is_failing, Ordering::Relaxed) != is_failing {
             if is_failing {
-                warn!(?servers, "no recursor answers: names in other domains are not resolved");
+                warn!(
+                    ?servers,
+                    "no recursor answers: names in other domains are not resolved"
+                );
             } else {
                 info!("recursors answer again: names in other domains are resolved");
             }
@@ -152,7 +187,10 @@ impl Forwarder {
 }
 
 fn failed(request: &Request, limits: Limits) -> Vec<u8> {
-    let reply = Reply { is_authoritative: false, ..Reply::empty(Code::ServFail) };
+    let reply = Reply {
+        is_authoritative: false,
+        ..Reply::empty(Code::ServFail)
+    };
     encode(request, &reply, limits)
 }
 

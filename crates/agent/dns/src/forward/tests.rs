@@ -55,12 +55,19 @@ async fn recursor(script: Script) -> Recursor {
             stream.read_exact(&mut question).await.unwrap();
             for answer in script(&Message::from_vec(&question).unwrap(), true) {
                 let bytes = answer.to_vec().unwrap();
-                stream.write_u16(u16::try_from(bytes.len()).unwrap()).await.unwrap();
+                stream
+                    .write_u16(u16::try_from(bytes.len()).unwrap())
+                    .await
+                    .unwrap();
                 stream.write_all(&bytes).await.unwrap();
             }
         }
     });
-    Recursor { address, queries, _tasks: tasks }
+    Recursor {
+        address,
+        queries,
+        _tasks: tasks,
+    }
 }
 
 fn reply(question: &Message, code: ResponseCode) -> Message {
@@ -92,7 +99,10 @@ async fn dig(line: &str, settings: String) -> Message {
     let (bytes, transport) = request(line);
     let answer = if transport == crate::Transport::Tcp {
         let mut stream = TcpStream::connect(agent).await.unwrap();
-        stream.write_u16(u16::try_from(bytes.len()).unwrap()).await.unwrap();
+        stream
+            .write_u16(u16::try_from(bytes.len()).unwrap())
+            .await
+            .unwrap();
         stream.write_all(&bytes).await.unwrap();
         let mut answer = vec![0; usize::from(stream.read_u16().await.unwrap())];
         stream.read_exact(&mut answer).await.unwrap();
@@ -111,16 +121,32 @@ async fn dig(line: &str, settings: String) -> Message {
 #[tokio::test]
 async fn names_outside_the_domain_are_forwarded_to_a_recursor() {
     let recursor = recursor(|question, _| vec![found(question, 2)]).await;
-    for line in ["Example.COM. A", "Example.COM. A +tcp", "Example.COM. A +bufsize=4096"] {
+    for line in [
+        "Example.COM. A",
+        "Example.COM. A +tcp",
+        "Example.COM. A +bufsize=4096",
+    ] {
         let answer = dig(line, settings(&[recursor.address])).await;
         assert_eq!(answer.metadata.id, 7, "{line}");
         assert!(answer.metadata.recursion_available, "{line}");
-        assert_eq!(answer.queries[0].name().to_ascii(), "Example.COM.", "{line}");
-        assert_eq!(show(&answer.answers[1]), "  Example.COM. 60 IN A 192.0.2.2", "{line}");
+        assert_eq!(
+            answer.queries[0].name().to_ascii(),
+            "Example.COM.",
+            "{line}"
+        );
+        assert_eq!(
+            show(&answer.answers[1]),
+            "  Example.COM. 60 IN A 192.0.2.2",
+            "{line}"
+        );
     }
     let local_answer = dig("n.0.node.consul. A", settings(&[recursor.address])).await;
     assert!(local_answer.metadata.recursion_available && local_answer.metadata.authoritative);
-    assert_eq!(recursor.queries.lock().unwrap().len(), 3, "our own names are not forwarded");
+    assert_eq!(
+        recursor.queries.lock().unwrap().len(),
+        3,
+        "our own names are not forwarded"
+    );
 }
 
 #[tokio::test]
@@ -132,7 +158,17 @@ async fn questions_have_random_ids_and_ports() {
         let request = crate::request::parse(&request("example.com. A").0).unwrap();
         let limits = crate::limits(&request, crate::Transport::Udp, &config);
         let client = std::net::Ipv4Addr::LOCALHOST.into();
-        forwarder.answer(client, Forward { request, limits, alias: None }, &config).await;
+        forwarder
+            .answer(
+                client,
+                Forward {
+                    request,
+                    limits,
+                    alias: None,
+                },
+                &config,
+            )
+            .await;
     }
     for (question, from) in recursor.queries.lock().unwrap().iter() {
         ids.insert(question.metadata.id);
@@ -161,7 +197,11 @@ async fn a_recursor_without_extensions_is_asked_without_them() {
         None => vec![found(question, 1)],
     })
     .await;
-    let answer = dig("example.com. A +bufsize=1232", settings(&[recursor.address])).await;
+    let answer = dig(
+        "example.com. A +bufsize=1232",
+        settings(&[recursor.address]),
+    )
+    .await;
     assert_eq!(answer.answers.len(), 1);
 }
 
@@ -193,11 +233,22 @@ async fn answers_to_other_questions_are_ignored() {
         other_name.queries[0].set_name(name);
         let mut other_kind = question.clone();
         other_kind.queries[0].set_query_type(RecordType::AAAA);
-        let forged = [other_id, found(&other_name, 9), found(&other_kind, 9), question.clone()];
+        let forged = [
+            other_id,
+            found(&other_name, 9),
+            found(&other_kind, 9),
+            question.clone(),
+        ];
         forged.into_iter().chain([found(question, 1)]).collect()
     })
     .await;
-    assert_eq!(dig("example.com. A", settings(&[recursor.address])).await.answers.len(), 1);
+    assert_eq!(
+        dig("example.com. A", settings(&[recursor.address]))
+            .await
+            .answers
+            .len(),
+        1
+    );
 }
 
 #[tokio::test]
@@ -215,7 +266,11 @@ async fn an_answer_that_was_cut_is_fetched_by_tcp() {
         ("example.com. A", 1, true),
     ] {
         let answer = dig(line, settings(&[recursor.address])).await;
-        assert_eq!((answer.answers.len(), answer.metadata.truncation), (count, is_cut), "{line}");
+        assert_eq!(
+            (answer.answers.len(), answer.metadata.truncation),
+            (count, is_cut),
+            "{line}"
+        );
     }
 }
 
@@ -240,7 +295,10 @@ async fn a_cname_to_another_domain_includes_its_addresses() {
     ];
     assert_eq!(shown, expected);
     let nobody = settings(&["127.0.0.1:9".parse().unwrap()]);
-    assert_eq!(dig("outside.service.consul. A", nobody).await.answers.len(), 1);
+    assert_eq!(
+        dig("outside.service.consul. A", nobody).await.answers.len(),
+        1
+    );
 }
 
 #[tokio::test]
@@ -249,8 +307,10 @@ async fn reverse_lookups_of_unknown_addresses_are_forwarded() {
     dig("-x 192.0.2.1", settings(&[recursor.address])).await;
     dig("-x 127.0.0.1", settings(&[recursor.address])).await;
     let queries = recursor.queries.lock().unwrap();
-    let names: Vec<_> =
-        queries.iter().map(|(message, _)| message.queries[0].name().to_ascii()).collect();
+    let names: Vec<_> = queries
+        .iter()
+        .map(|(message, _)| message.queries[0].name().to_ascii())
+        .collect();
     assert_eq!(names, ["1.2.0.192.in-addr.arpa."]);
 }
 
@@ -265,7 +325,10 @@ async fn our_own_names_do_not_wait_for_recursors() {
     let mut stream = TcpStream::connect(agent).await.unwrap();
     for bytes in [&other, &other, &local_question] {
         client.send_to(bytes, agent).await.unwrap();
-        stream.write_u16(u16::try_from(bytes.len()).unwrap()).await.unwrap();
+        stream
+            .write_u16(u16::try_from(bytes.len()).unwrap())
+            .await
+            .unwrap();
         stream.write_all(bytes).await.unwrap();
     }
     let mut answer = vec![0; 512];

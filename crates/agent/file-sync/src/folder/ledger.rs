@@ -36,16 +36,22 @@ impl Ledger {
     pub fn read(folder: &mut Folder, prefix: &str) -> Result<Ledger, FolderError> {
         let (name, is_template) = (Ledger::name(folder), !folder.tag.is_empty());
         let text = folder.tree.text(&name)?.unwrap_or_default();
-        let json =
-            text.lines().find_map(|line| line.strip_prefix(if is_template { '#' } else { '/' }));
+        let json = text
+            .lines()
+            .find_map(|line| line.strip_prefix(if is_template { '#' } else { '/' }));
         let found = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|it| it.prefix == prefix);
-        let mut ledger = Ledger { prefix: prefix.to_owned(), ..found.unwrap_or_default() };
+        let mut ledger = Ledger {
+            prefix: prefix.to_owned(),
+            ..found.unwrap_or_default()
+        };
         if let Some((first, names)) = text.split_once('\n').filter(|_| !is_template) {
             if first != format!("{prefix:?}") {
-                let (path, first) =
-                    (folder.tree.path.display(), first.get(..PREFIX_BYTES_SHOWN).unwrap_or(first));
+                let (path, first) = (
+                    folder.tree.path.display(),
+                    first.get(..PREFIX_BYTES_SHOWN).unwrap_or(first),
+                );
                 return Err(FolderError(format!(
                     "{path} holds the files of the prefix {first}: use another directory, or \
                      delete {name}"
@@ -67,21 +73,36 @@ impl Ledger {
             return;
         }
         let access = |name: &String| {
-            Some((name.clone(), FileAccess::of(&folder.tree.file(name).ok()?).ok()?))
+            Some((
+                name.clone(),
+                FileAccess::of(&folder.tree.file(name).ok()?).ok()?,
+            ))
         };
         // Somebody may remove any of the files later.
-        let kept =
-            changes.written.keys().chain(keys.names.iter().filter(|_| folder.tag.is_empty()));
+        let kept = changes
+            .written
+            .keys()
+            .chain(keys.names.iter().filter(|_| folder.tag.is_empty()));
         let kept = kept.filter(|_| folder.permissions.mode.is_none());
-        let found = changes.deleted.iter().chain(kept).filter_map(access).collect_map();
-        let earlier = self.private.into_iter().filter(|(name, _)| !found.contains_key(name));
+        let found = changes
+            .deleted
+            .iter()
+            .chain(kept)
+            .filter_map(access)
+            .collect_map();
+        let earlier = self
+            .private
+            .into_iter()
+            .filter(|(name, _)| !found.contains_key(name));
         let private = found.iter().filter(|(_, access)| access.is_private());
         let private = private.map(|(name, access)| (name.clone(), *access));
         self.private = private.chain(earlier).take(PRIVATE_MAX).collect_map();
         self.keys = keys;
         let start = if folder.tag.is_empty() {
             let names = String::from_iter(
-                std::mem::take(&mut self.keys.names).into_iter().map(|it| it + "\n"),
+                std::mem::take(&mut self.keys.names)
+                    .into_iter()
+                    .map(|it| it + "\n"),
             );
             format!("{:?}\n{names}/", self.prefix)
         } else {

@@ -126,7 +126,11 @@ impl Folder {
     /// If that is not possible.
     pub fn open(path: &Path, tag: &str, permissions: Permissions) -> Result<Folder, FolderError> {
         // The directory of a single file may get other files with other owners.
-        let of_root = if tag.is_empty() { permissions } else { permissions.defaults() };
+        let of_root = if tag.is_empty() {
+            permissions
+        } else {
+            permissions.defaults()
+        };
         let tree = Tree::open(path, of_root)?;
         let mut folder = Folder {
             tree,
@@ -176,11 +180,22 @@ impl Folder {
     /// If a name is refused, or a file cannot be read.
     pub fn compare(&self, files: &Files, old: &BTreeSet<String>) -> Result<Changes, FolderError> {
         check_names(files)?;
-        let gone = old.iter().filter(|name| !files.contains_key(*name)).cloned().collect();
+        let gone = old
+            .iter()
+            .filter(|name| !files.contains_key(*name))
+            .cloned()
+            .collect();
         let Some(Removals { deleted, respelled }) = self.removals(files, gone)? else {
-            return Ok(Changes { needs_lock: true, ..Changes::default() });
+            return Ok(Changes {
+                needs_lock: true,
+                ..Changes::default()
+            });
         };
-        let mut changes = Changes { deleted, respelled, ..Changes::default() };
+        let mut changes = Changes {
+            deleted,
+            respelled,
+            ..Changes::default()
+        };
         for (name, content) in files {
             if changes.respelled_path(name).is_some() {
                 changes.written.insert(name.clone(), content.clone());
@@ -211,13 +226,21 @@ impl Folder {
         let scratch = format!("{}/{RESERVED}names", staging_name(&self.tag));
         let mut spellings = Spellings::new(&self.tree, &scratch);
         if self.lock.is_none() {
-            let has_alias = files.keys().chain(&gone).any(|name| spellings.has_alias(name));
-            return Ok((!has_alias).then(|| Removals { deleted: gone, ..Removals::default() }));
+            let has_alias = files
+                .keys()
+                .chain(&gone)
+                .any(|name| spellings.has_alias(name));
+            return Ok((!has_alias).then(|| Removals {
+                deleted: gone,
+                ..Removals::default()
+            }));
         }
         let wanted: Vec<&str> = files.keys().map(String::as_str).collect();
         let resolved = spellings.resolve(&wanted, &gone);
         if spellings.has_written() {
-            self.tree.remove_all(&scratch).map_err(|error| self.tree.failure("", &error))?;
+            self.tree
+                .remove_all(&scratch)
+                .map_err(|error| self.tree.failure("", &error))?;
         }
         resolved.map(Some).map_err(|error| match error {
             SpellingError::Io(error) => self.tree.failure("", &error),
@@ -254,7 +277,10 @@ impl Folder {
 
     /// A program that reads its directory recursively must not find the copy.
     pub(crate) fn drop_copy(&self) {
-        let entries = self.tree.entries(&staging_name(&self.tag)).unwrap_or_default();
+        let entries = self
+            .tree
+            .entries(&staging_name(&self.tag))
+            .unwrap_or_default();
         entries
             .iter()
             .filter(|_| self.lock.is_some())
@@ -265,7 +291,8 @@ impl Folder {
     fn write_new(&self, staged: &str, name: &str, content: &[u8]) -> io::Result<File> {
         let file = self.tree.create(staged, self.permissions)?;
         let old = self.tree.file(name).ok();
-        self.permissions.set_on_file(&file, old.as_ref(), self.private.get(name).copied())?;
+        self.permissions
+            .set_on_file(&file, old.as_ref(), self.private.get(name).copied())?;
         io::Write::write_all(&mut &file, content)?;
         Ok(file)
     }

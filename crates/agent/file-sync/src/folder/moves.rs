@@ -37,8 +37,12 @@ pub(super) struct Moves<'a> {
 
 impl<'a> Moves<'a> {
     pub fn plan(folder: &'a Folder, changes: &Changes) -> Result<Moves<'a>, FolderError> {
-        let type_of =
-            |name: &str| folder.tree.type_of(name).map_err(|it| folder.tree.failure(name, &it));
+        let type_of = |name: &str| {
+            folder
+                .tree
+                .type_of(name)
+                .map_err(|it| folder.tree.failure(name, &it))
+        };
         let old_spellings: SortedSet<&str> =
             changes.respelled.values().map(String::as_str).collect();
         let mut all = SortedSet::new();
@@ -66,8 +70,13 @@ impl<'a> Moves<'a> {
             all.extend(actions.iter().map(|action| (name.to_owned(), *action)));
         }
         // These go first, wherever their new spellings are sorted.
-        let first = old_spellings.into_iter().map(|name| (name.to_owned(), Action::Delete));
-        Ok(Moves { folder, all: first.chain(all).collect() })
+        let first = old_spellings
+            .into_iter()
+            .map(|name| (name.to_owned(), Action::Delete));
+        Ok(Moves {
+            folder,
+            all: first.chain(all).collect(),
+        })
     }
 
     pub fn run(&self, changes: &Changes) -> Result<(), FolderError> {
@@ -81,25 +90,43 @@ impl<'a> Moves<'a> {
     /// Rolls back an update that has not reached its end, and removes its hidden files. False
     /// if there was nothing to roll back.
     pub fn recover(folder: &Folder) -> Result<bool, FolderError> {
-        let (tree, mut moves) = (&folder.tree, Moves { folder, all: Vec::new() });
+        let (tree, mut moves) = (
+            &folder.tree,
+            Moves {
+                folder,
+                all: Vec::new(),
+            },
+        );
         let intent = tree.text(&moves.list("intent"))?;
-        let text =
-            intent.clone().or(tree.text(&moves.list("plan")).ok().flatten()).unwrap_or_default();
+        let text = intent
+            .clone()
+            .or(tree.text(&moves.list("plan")).ok().flatten())
+            .unwrap_or_default();
         // A plan that was cut short has no other files yet.
         moves.all = serde_json::from_slice(text.as_bytes()).unwrap_or_default();
-        if moves.all.iter().any(|(name, _)| name.split('/').any(|it| matches!(it, "" | "." | "..")))
+        if moves
+            .all
+            .iter()
+            .any(|(name, _)| name.split('/').any(|it| matches!(it, "" | "." | "..")))
         {
             moves.all.clear();
         }
         if intent.is_some() {
-            (0..moves.all.len()).rev().try_for_each(|number| moves.go(number, true))?;
+            (0..moves.all.len())
+                .rev()
+                .try_for_each(|number| moves.go(number, true))?;
             moves.rename_list("intent", "plan")?;
         }
         folder.drop_copy();
         // The one with the list goes last.
-        moves.directories().iter().rev().try_for_each(|(name, hidden)| {
-            tree.remove_all(hidden).map_err(|it| tree.failure(name, &it))
-        })?;
+        moves
+            .directories()
+            .iter()
+            .rev()
+            .try_for_each(|(name, hidden)| {
+                tree.remove_all(hidden)
+                    .map_err(|it| tree.failure(name, &it))
+            })?;
         Ok(intent.is_some())
     }
 
@@ -123,9 +150,12 @@ impl<'a> Moves<'a> {
         for (number, (name, action)) in self.all.iter().enumerate() {
             let [new, old] = self.hidden_names(number, name);
             if *action == Action::Replace {
-                self.keep_old(name, &old).map_err(|error| tree.failure(name, &error))?;
+                self.keep_old(name, &old)
+                    .map_err(|error| tree.failure(name, &error))?;
             }
-            let below = changes.written.range(format!("{name}/")..format!("{name}0"));
+            let below = changes
+                .written
+                .range(format!("{name}/")..format!("{name}0"));
             let files = changes.written.get_key_value(name).into_iter().chain(below);
             for (file, content) in files.filter(|_| *action != Action::Delete) {
                 let staged = file.replacen(name, &new, 1);
@@ -155,7 +185,9 @@ impl<'a> Moves<'a> {
             Err(error) if error.kind() != io::ErrorKind::CrossesDevices => {
                 let (mut file, mut copy) =
                     (tree.file(name)?, tree.create(old, Permissions::default())?);
-                self.folder.permissions.set_on_file(&copy, Some(&file), None)?;
+                self.folder
+                    .permissions
+                    .set_on_file(&copy, Some(&file), None)?;
                 io::copy(&mut file, &mut copy)?;
                 sync_all(&copy)
             }
@@ -165,7 +197,9 @@ impl<'a> Moves<'a> {
 
     /// Makes one move, or takes it back if it was made.
     pub fn go(&self, number: usize, is_back: bool) -> Result<(), FolderError> {
-        let Some((name, action)) = self.all.get(number) else { return Ok(()) };
+        let Some((name, action)) = self.all.get(number) else {
+            return Ok(());
+        };
         let (tree, [new, old]) = (&self.folder.tree, self.hidden_names(number, name));
         let exists = |name: &str| tree.type_of(name).map(|found| found.is_some());
         let rename = || match (action, is_back) {
@@ -196,7 +230,9 @@ impl<'a> Moves<'a> {
         let (tree, mut disks) = (&self.folder.tree, BTreeSet::new());
         for (name, hidden) in self.directories() {
             // A tmpfs has lost its directories after a power cut.
-            let mut both = [name, &hidden].into_iter().flat_map(|it| tree.directory(it));
+            let mut both = [name, &hidden]
+                .into_iter()
+                .flat_map(|it| tree.directory(it));
             let synced = both.try_for_each(|directory| match syncs_disks {
                 true if disks.insert(directory.metadata()?.dev()) => sync_file_system(&directory),
                 true => Ok(()),
@@ -211,7 +247,10 @@ impl<'a> Moves<'a> {
     fn directories(&self) -> Vec<(&str, String)> {
         let names = self.all.iter().map(|(name, _)| split(name).0).chain([""]);
         let names: SortedSet<&str> = names.collect();
-        names.into_iter().map(|name| (name, self.hidden(name))).collect()
+        names
+            .into_iter()
+            .map(|name| (name, self.hidden(name)))
+            .collect()
     }
 
     /// Its name has the depth, since another block may keep a subdirectory.
@@ -219,7 +258,10 @@ impl<'a> Moves<'a> {
         let tag = &self.folder.tag;
         match directory {
             "" => format!("{RESERVED}0{tag}"),
-            _ => format!("{directory}/{RESERVED}{}{tag}", directory.split('/').count()),
+            _ => format!(
+                "{directory}/{RESERVED}{}{tag}",
+                directory.split('/').count()
+            ),
         }
     }
 

@@ -33,7 +33,11 @@ pub(super) struct FileAccess {
 impl FileAccess {
     pub fn of(file: &File) -> io::Result<FileAccess> {
         let found = file.metadata()?;
-        Ok(FileAccess { mode: found.mode() & 0o777, user: found.uid(), group: found.gid() })
+        Ok(FileAccess {
+            mode: found.mode() & 0o777,
+            user: found.uid(),
+            group: found.gid(),
+        })
     }
 
     pub fn is_private(self) -> bool {
@@ -43,7 +47,10 @@ impl FileAccess {
 
 impl Permissions {
     pub(super) fn defaults(self) -> Permissions {
-        Permissions { default_mode: self.default_mode, ..Permissions::default() }
+        Permissions {
+            default_mode: self.default_mode,
+            ..Permissions::default()
+        }
     }
 
     /// True if a file has all that the settings name.
@@ -55,21 +62,26 @@ impl Permissions {
 
     pub(super) fn fit_directory(self, found: &Metadata, parent: &Metadata) -> bool {
         let inherited = Inheritance::below(parent);
-        self.directory_mode().is_none_or(|mode| mode | inherited.mode == found.mode() & 0o7777)
+        self.directory_mode()
+            .is_none_or(|mode| mode | inherited.mode == found.mode() & 0o7777)
             && self.owner.user.unwrap_or(geteuid().as_raw()) == found.uid()
             && self.owner.group.unwrap_or(inherited.group) == found.gid()
     }
 
     /// Whoever may read the files may enter their directories.
     pub(super) fn directory_mode(self) -> Option<u32> {
-        self.mode.or(self.default_mode).map(|bits| 0o700 | bits | (bits & 0o44) >> 2)
+        self.mode
+            .or(self.default_mode)
+            .map(|bits| 0o700 | bits | (bits & 0o44) >> 2)
     }
 
     pub(super) fn set_on_directory(self, directory: &File) -> io::Result<()> {
         let now = directory.metadata()?.mode() & 0o7777;
         // Without membership in its group, any chmod would clear the bit for the group.
-        let mode =
-            self.directory_mode().map(|mode| mode | now & SET_GROUP_ID).filter(|it| *it != now);
+        let mode = self
+            .directory_mode()
+            .map(|mode| mode | now & SET_GROUP_ID)
+            .filter(|it| *it != now);
         self.set(directory, mode)
     }
 
@@ -98,7 +110,10 @@ impl Permissions {
                 )));
             }
         }
-        self.set(file, self.mode.or(before.map(|it| it.mode)).or(self.default_mode))
+        self.set(
+            file,
+            self.mode.or(before.map(|it| it.mode)).or(self.default_mode),
+        )
     }
 
     fn set(self, file: &File, mode: Option<u32>) -> io::Result<()> {
@@ -106,6 +121,8 @@ impl Permissions {
         if self.owner != Owner::default() {
             fchown(file, user, group)?;
         }
-        mode.map_or(Ok(()), |mode| file.set_permissions(fs::Permissions::from_mode(mode)))
+        mode.map_or(Ok(()), |mode| {
+            file.set_permissions(fs::Permissions::from_mode(mode))
+        })
     }
 }

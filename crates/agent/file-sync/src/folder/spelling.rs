@@ -29,7 +29,11 @@ pub(super) trait Names {
 
 impl Names for Tree {
     fn list(&self, directory: &str) -> io::Result<BTreeSet<String>> {
-        Ok(self.entries(directory)?.iter().map(|entry| split(entry).1.to_owned()).collect())
+        Ok(self
+            .entries(directory)?
+            .iter()
+            .map(|entry| split(entry).1.to_owned())
+            .collect())
     }
 
     fn exists(&self, name: &str) -> bool {
@@ -44,7 +48,11 @@ impl Names for Tree {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SpellingError {
     #[error("{key:?} cannot be a file: this file system cannot tell {path:?} from {other}")]
-    Clash { key: String, path: String, other: Occupant },
+    Clash {
+        key: String,
+        path: String,
+        other: Occupant,
+    },
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -89,7 +97,12 @@ pub(super) struct Spellings<'a, N> {
 
 impl<'a, N: Names> Spellings<'a, N> {
     pub fn new(names: &'a N, scratch: &'a str) -> Self {
-        Spellings { names, scratch, experiments: 0, listings: HashMap::new() }
+        Spellings {
+            names,
+            scratch,
+            experiments: 0,
+            listings: HashMap::new(),
+        }
     }
 
     /// True if it has created files.
@@ -137,7 +150,11 @@ impl<'a, N: Names> Spellings<'a, N> {
         let mut directories = SortedMap::<&str, SortedMap<&str, &str>>::new();
         for key in wanted {
             for path in paths(key) {
-                directories.entry(split(path).0).or_default().entry(path).or_insert(key);
+                directories
+                    .entry(split(path).0)
+                    .or_default()
+                    .entry(path)
+                    .or_insert(key);
             }
         }
         directories.retain(|_, keys| may_clash(keys.keys().map(|path| split(path).1)));
@@ -160,7 +177,10 @@ impl<'a, N: Names> Spellings<'a, N> {
                 if let Some((other, other_key)) =
                     others.find(|(other, _)| self.names.exists(&join(&alone, split(other).1)))
                 {
-                    let other = Occupant::Key { path: (*other).into(), key: (*other_key).into() };
+                    let other = Occupant::Key {
+                        path: (*other).into(),
+                        key: (*other_key).into(),
+                    };
                     return Err(clash(key, path, other));
                 }
             }
@@ -171,7 +191,9 @@ impl<'a, N: Names> Spellings<'a, N> {
     /// Spares most file systems a file for each key.
     fn ignores_spelling(&mut self) -> io::Result<bool> {
         let alone = self.create_alone("a\u{e9}")?;
-        Ok(["A\u{e9}", "ae\u{301}"].iter().any(|other| self.names.exists(&join(&alone, other))))
+        Ok(["A\u{e9}", "ae\u{301}"]
+            .iter()
+            .any(|other| self.names.exists(&join(&alone, other))))
     }
 
     /// Follows a name to its end, or to the first path that belongs to another spelling.
@@ -194,29 +216,40 @@ impl<'a, N: Names> Spellings<'a, N> {
         let alone = self.create_alone(part)?;
         // Some file systems store another spelling than they were given: HFS+ decomposes accents.
         let stored = names.list(&alone)?;
-        let Some(entries) = self.listing(directory) else { return Ok(Found::Own(path.to_owned())) };
+        let Some(entries) = self.listing(directory) else {
+            return Ok(Found::Own(path.to_owned()));
+        };
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
         };
         if let Some(own) = stored.intersection(entries).find(is_candidate) {
             return Ok(Found::Own(join(directory, own)));
         }
-        let likely = entries.iter().filter(|entry| entry.eq_ignore_ascii_case(part));
+        let likely = entries
+            .iter()
+            .filter(|entry| entry.eq_ignore_ascii_case(part));
         let mut candidates = likely.chain(entries).filter(is_candidate);
-        Ok(match candidates.find(|entry| names.exists(&join(&alone, entry))) {
-            Some(other) => Found::Other(join(directory, other)),
-            // Somebody has created it since the directory was listed.
-            None => Found::Own(path.to_owned()),
-        })
+        Ok(
+            match candidates.find(|entry| names.exists(&join(&alone, entry))) {
+                Some(other) => Found::Other(join(directory, other)),
+                // Somebody has created it since the directory was listed.
+                None => Found::Own(path.to_owned()),
+            },
+        )
     }
 
     /// True if this file, or each file of this directory, is deleted. A companion goes with it.
     fn goes(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
-        let Ok(parts) = self.names.list(name) else { return deleted.contains(name) };
-        let is_companion = |part: &str| {
-            part.strip_prefix(COMPANION_PREFIX).is_some_and(|owner| parts.contains(owner))
+        let Ok(parts) = self.names.list(name) else {
+            return deleted.contains(name);
         };
-        parts.iter().all(|part| is_companion(part) || self.goes(&join(name, part), deleted))
+        let is_companion = |part: &str| {
+            part.strip_prefix(COMPANION_PREFIX)
+                .is_some_and(|owner| parts.contains(owner))
+        };
+        parts
+            .iter()
+            .all(|part| is_companion(part) || self.goes(&join(name, part), deleted))
     }
 
     fn is_alias(&mut self, path: &str) -> bool {
@@ -226,12 +259,16 @@ impl<'a, N: Names> Spellings<'a, N> {
         let exists = |other: String| self.names.exists(&join(directory, &other));
         (!part.is_ascii() || other_spellings(part).any(exists))
             && self.names.exists(path)
-            && self.listing(directory).is_some_and(|parts| !parts.contains(part))
+            && self
+                .listing(directory)
+                .is_some_and(|parts| !parts.contains(part))
     }
 
     fn listing(&mut self, directory: &str) -> Option<&BTreeSet<String>> {
         let listing = self.listings.entry(directory.to_owned());
-        listing.or_insert_with(|| self.names.list(directory).ok()).as_ref()
+        listing
+            .or_insert_with(|| self.names.list(directory).ok())
+            .as_ref()
     }
 
     /// Returns a new directory that has only this name.
@@ -256,8 +293,10 @@ pub(super) fn check_case<'n>(
 ) -> Result<(), SpellingError> {
     let folded = |path: &'n str| (split(path).0, split(path).1.to_ascii_lowercase());
     // The first spelling of each path, and its key if it has one.
-    let mut first: HashMap<_, _> =
-        kept.flat_map(paths).map(|path| (folded(path), (path, None))).collect();
+    let mut first: HashMap<_, _> = kept
+        .flat_map(paths)
+        .map(|path| (folded(path), (path, None)))
+        .collect();
     let mut tried = BTreeSet::new();
     for key in wanted {
         for path in paths(key) {
@@ -265,7 +304,10 @@ pub(super) fn check_case<'n>(
             let directory = split(path).0;
             if other != path && tried.insert(directory) && ignores_case(directory) {
                 let other = match other_key {
-                    Some(key) => Occupant::Key { path: other.into(), key: key.into() },
+                    Some(key) => Occupant::Key {
+                        path: other.into(),
+                        key: key.into(),
+                    },
                     None => Occupant::File(other.into()),
                 };
                 return Err(clash(key, path, other));
@@ -279,18 +321,27 @@ pub(super) fn check_case<'n>(
 /// yet, the directories above it on the same disk answer.
 pub(super) fn ignores_case(directory: &Path) -> bool {
     let absolute = std::path::absolute(directory).unwrap_or_default();
-    let Some(nearest) = absolute.ancestors().find_map(|path| path.canonicalize().ok()) else {
+    let Some(nearest) = absolute
+        .ancestors()
+        .find_map(|path| path.canonicalize().ok())
+    else {
         return false;
     };
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-    let mut on_disk = nearest.ancestors().take_while(|path| device(path) == device(&nearest));
-    on_disk.find_map(|path| finds_other_case(&Tree::existing(path).ok()?)).unwrap_or(false)
+    let mut on_disk = nearest
+        .ancestors()
+        .take_while(|path| device(path) == device(&nearest));
+    on_disk
+        .find_map(|path| finds_other_case(&Tree::existing(path).ok()?))
+        .unwrap_or(false)
 }
 
 /// None if the top directory has no name to try.
 fn finds_other_case(names: &impl Names) -> Option<bool> {
     let listed = names.list("").ok()?;
-    let name = listed.iter().find(|name| name.is_ascii() && name.contains(char::is_alphabetic))?;
+    let name = listed
+        .iter()
+        .find(|name| name.is_ascii() && name.contains(char::is_alphabetic))?;
     let other = other_spellings(name).next()?;
     Some(!listed.contains(&other) && names.exists(&other))
 }
@@ -318,17 +369,24 @@ fn other_spellings(part: &str) -> impl Iterator<Item = String> {
         '`' => '\u{1fef}',
         other => other,
     };
-    let spellings: [String; 2] =
-        [part.chars().map(swap_case).collect(), part.chars().map(equivalent).collect()];
+    let spellings: [String; 2] = [
+        part.chars().map(swap_case).collect(),
+        part.chars().map(equivalent).collect(),
+    ];
     spellings.into_iter().filter(move |other| other != part)
 }
 
 fn looks_reserved(part: &str) -> bool {
-    part.get(..RESERVED.len()).is_some_and(|start| start.eq_ignore_ascii_case(RESERVED))
+    part.get(..RESERVED.len())
+        .is_some_and(|start| start.eq_ignore_ascii_case(RESERVED))
 }
 
 fn clash(key: &str, path: &str, other: Occupant) -> SpellingError {
-    SpellingError::Clash { key: key.to_owned(), path: path.to_owned(), other }
+    SpellingError::Clash {
+        key: key.to_owned(),
+        path: path.to_owned(),
+        other,
+    }
 }
 
 /// The directories above a name, and then the name.
@@ -337,7 +395,11 @@ pub(super) fn paths(name: &str) -> impl Iterator<Item = &str> {
 }
 
 fn join(directory: &str, part: &str) -> String {
-    if directory.is_empty() { part.to_owned() } else { format!("{directory}/{part}") }
+    if directory.is_empty() {
+        part.to_owned()
+    } else {
+        format!("{directory}/{part}")
+    }
 }
 
 #[cfg(test)]
@@ -370,7 +432,11 @@ mod tests {
 
     impl Volume {
         fn new(format: Format) -> Volume {
-            Volume { format, files: RefCell::default(), listings: Cell::new(0) }
+            Volume {
+                format,
+                files: RefCell::default(),
+                listings: Cell::new(0),
+            }
         }
 
         fn is_same(&self, one: &str, other: &str) -> bool {
@@ -391,11 +457,19 @@ mod tests {
             let all = files.iter().flat_map(|file| paths(file)).map(split);
             let inside = all.filter(|(parent, _)| self.is_same(parent, directory));
             let parts: BTreeSet<_> = inside.map(|(_, part)| part.to_owned()).collect();
-            if parts.is_empty() { Err(io::ErrorKind::NotADirectory.into()) } else { Ok(parts) }
+            if parts.is_empty() {
+                Err(io::ErrorKind::NotADirectory.into())
+            } else {
+                Ok(parts)
+            }
         }
 
         fn exists(&self, name: &str) -> bool {
-            self.files.borrow().iter().flat_map(|file| paths(file)).any(|at| self.is_same(at, name))
+            self.files
+                .borrow()
+                .iter()
+                .flat_map(|file| paths(file))
+                .any(|at| self.is_same(at, name))
         }
 
         fn touch(&self, name: &str) -> io::Result<()> {
@@ -405,7 +479,9 @@ mod tests {
             };
             if let Format::MacExfat = self.format {
                 let (directory, part) = split(&stored);
-                self.files.borrow_mut().push(join(directory, &format!("._{part}")));
+                self.files
+                    .borrow_mut()
+                    .push(join(directory, &format!("._{part}")));
             }
             self.files.borrow_mut().push(stored);
             Ok(())
@@ -418,7 +494,11 @@ mod tests {
         for name in users.iter().chain(old).filter(|name| !volume.exists(name)) {
             volume.touch(name).unwrap();
         }
-        let gone = old.iter().filter(|name| !new.contains(name)).map(ToString::to_string).collect();
+        let gone = old
+            .iter()
+            .filter(|name| !new.contains(name))
+            .map(ToString::to_string)
+            .collect();
         match Spellings::new(&volume, "scratch").resolve(new, &gone) {
             Ok(Removals { deleted, respelled }) => format!("{deleted:?} {respelled:?}"),
             Err(error) => error.to_string(),
@@ -427,17 +507,28 @@ mod tests {
 
     #[test]
     fn keys_that_would_share_a_name_are_refused_with_both_names() {
-        let pairs = [["a/Db", "a/db"], ["App/x", "app/y"], ["Db", "db/x"], [DECOMPOSED, COMPOSED]];
+        let pairs = [
+            ["a/Db", "a/db"],
+            ["App/x", "app/y"],
+            ["Db", "db/x"],
+            [DECOMPOSED, COMPOSED],
+        ];
         for keys in pairs {
             for old in [&keys[..0], &keys[..1], &keys[1..]] {
                 assert_eq!(update(Format::Ext4, old, &[], &keys), "{} {}");
                 for format in [Format::Apfs, Format::Hfs] {
                     let error = update(format, old, &[], &keys);
-                    assert!(keys.iter().all(|key| error.contains(&format!("{key:?}"))), "{error}");
+                    assert!(
+                        keys.iter().all(|key| error.contains(&format!("{key:?}"))),
+                        "{error}"
+                    );
                 }
             }
         }
-        assert_eq!(update(Format::Apfs, &[], &[], &["a/x", "b/X", "e", COMPOSED]), "{} {}");
+        assert_eq!(
+            update(Format::Apfs, &[], &[], &["a/x", "b/X", "e", COMPOSED]),
+            "{} {}"
+        );
     }
 
     #[test]
@@ -459,7 +550,11 @@ mod tests {
             let volume = Volume::new(format);
             volume.touch(stored).unwrap();
             let found = Spellings::new(&volume, "scratch").has_alias(name);
-            assert_eq!((found, volume.listings.get()), (is_alias, listings), "{format:?} {name}");
+            assert_eq!(
+                (found, volume.listings.get()),
+                (is_alias, listings),
+                "{format:?} {name}"
+            );
         }
     }
 
@@ -471,8 +566,14 @@ mod tests {
 
     #[test]
     fn the_old_spelling_of_a_renamed_key_makes_way() {
-        assert_eq!(update(Format::Apfs, &["db"], &[], &["Db"]), r#"{"db"} {"Db": "db"}"#);
-        assert_eq!(update(Format::Apfs, &["A/x"], &[], &["a/y"]), r#"{"A/x"} {"a": "A"}"#);
+        assert_eq!(
+            update(Format::Apfs, &["db"], &[], &["Db"]),
+            r#"{"db"} {"Db": "db"}"#
+        );
+        assert_eq!(
+            update(Format::Apfs, &["A/x"], &[], &["a/y"]),
+            r#"{"A/x"} {"a": "A"}"#
+        );
         assert_eq!(update(Format::Ext4, &["db"], &[], &["Db"]), r#"{"db"} {}"#);
     }
 
@@ -501,9 +602,21 @@ mod tests {
     #[test]
     fn a_preview_refuses_what_an_update_refuses_in_the_same_words() {
         let cases: [(&[&str], &[&str], Option<&str>); 4] = [
-            (&["DB", "Db"], &[], Some(r#""Db" from "DB" of the key "DB". Rename or delete one"#)),
-            (&["a/App/x", "a/app/y"], &[], Some(r#""a/app" from "a/App" of the key "a/App/x""#)),
-            (&["db/x"], &["DB"], Some(r#""db" from "DB", which already exists. Move that"#)),
+            (
+                &["DB", "Db"],
+                &[],
+                Some(r#""Db" from "DB" of the key "DB". Rename or delete one"#),
+            ),
+            (
+                &["a/App/x", "a/app/y"],
+                &[],
+                Some(r#""a/app" from "a/App" of the key "a/App/x""#),
+            ),
+            (
+                &["db/x"],
+                &["DB"],
+                Some(r#""db" from "DB", which already exists. Move that"#),
+            ),
             (&["a/db", "a/x", "b/DB"], &["a/db", "c"], None),
         ];
         for (keys, kept, expected) in cases {
@@ -535,8 +648,17 @@ mod tests {
     #[test]
     fn a_name_that_is_stored_in_another_form_still_belongs_to_its_key() {
         assert_eq!(update(Format::Hfs, &[COMPOSED], &[], &[COMPOSED]), "{} {}");
-        assert_eq!(update(Format::Hfs, &[COMPOSED], &[], &[DECOMPOSED]), "{} {}");
-        assert_eq!(update(Format::Hfs, &[DECOMPOSED], &[], &[COMPOSED]), "{} {}");
-        assert_eq!(update(Format::Hfs, &[COMPOSED], &[], &[]), format!("{{{DECOMPOSED:?}}} {{}}"));
+        assert_eq!(
+            update(Format::Hfs, &[COMPOSED], &[], &[DECOMPOSED]),
+            "{} {}"
+        );
+        assert_eq!(
+            update(Format::Hfs, &[DECOMPOSED], &[], &[COMPOSED]),
+            "{} {}"
+        );
+        assert_eq!(
+            update(Format::Hfs, &[COMPOSED], &[], &[]),
+            format!("{{{DECOMPOSED:?}}} {{}}")
+        );
     }
 }

@@ -7,11 +7,16 @@ use std::process::Command;
 use super::*;
 
 fn files(all: &[(&str, &str)]) -> Files {
-    all.iter().map(|(name, text)| (name.to_string(), text.to_string().into())).collect()
+    all.iter()
+        .map(|(name, text)| (name.to_string(), text.to_string().into()))
+        .collect()
 }
 
 fn update(path: &Path, old: &[&str], new: &[(&str, &str)]) -> Result<(), FolderError> {
-    let permissions = Permissions { mode: Some(0o640), ..Permissions::default() };
+    let permissions = Permissions {
+        mode: Some(0o640),
+        ..Permissions::default()
+    };
     let (mut folder, new) = (Folder::open(path, "", permissions)?, files(new));
     folder.lock()?;
     let changes = folder.compare(&new, &old.iter().map(ToString::to_string).collect());
@@ -23,13 +28,18 @@ fn update(path: &Path, old: &[&str], new: &[(&str, &str)]) -> Result<(), FolderE
 #[test]
 fn files_become_folders_and_back_and_other_files_stay() {
     let root = tempfile::tempdir().unwrap();
-    let (path, read) = (root.path(), |name| fs::read_to_string(root.path().join(name)));
+    let (path, read) = (root.path(), |name| {
+        fs::read_to_string(root.path().join(name))
+    });
     fs::write(path.join("other"), "mine").unwrap();
     update(path, &[], &[("a", "1"), ("b/c/d", "2")]).unwrap();
     assert_eq!(path.join("a").metadata().unwrap().mode() & 0o777, 0o640);
     assert_eq!(path.join("b/c").metadata().unwrap().mode() & 0o777, 0o750);
     update(path, &["a", "b/c/d"], &[("a/x", "3"), ("b", "4")]).unwrap();
-    assert_eq!(["a/x", "b", "other"].map(|name| read(name).unwrap()), ["3", "4", "mine"]);
+    assert_eq!(
+        ["a/x", "b", "other"].map(|name| read(name).unwrap()),
+        ["3", "4", "mine"]
+    );
 }
 
 #[test]
@@ -38,7 +48,10 @@ fn a_folder_whose_only_file_is_renamed_keeps_its_mode() {
     update(root.path(), &[], &[("d/a", "1")]).unwrap();
     fs::set_permissions(root.path().join("d"), fs::Permissions::from_mode(0o700)).unwrap();
     update(root.path(), &["d/a"], &[("d-1", "1"), ("d/b", "1")]).unwrap();
-    assert_eq!(root.path().join("d").metadata().unwrap().mode() & 0o777, 0o700);
+    assert_eq!(
+        root.path().join("d").metadata().unwrap().mode() & 0o777,
+        0o700
+    );
 }
 
 #[test]
@@ -59,13 +72,31 @@ fn no_name_leaves_the_folder() {
     update(&outside, &[], &[("x", "old")]).unwrap();
     symlink(&outside, inside.join("folder")).unwrap();
     symlink(outside.join("x"), inside.join("file")).unwrap();
-    for name in
-        ["../out/x", "/x", "b//c", "./x", "folder/x", "file", "a/x", ".tribune-files", "a\nb"]
-    {
-        let error = update(&inside, &[], &[("a", "2"), (name, "new")]).unwrap_err().0;
-        assert!(error.contains(&name.escape_debug().to_string()), "{name}: {error}");
+    for name in [
+        "../out/x",
+        "/x",
+        "b//c",
+        "./x",
+        "folder/x",
+        "file",
+        "a/x",
+        ".tribune-files",
+        "a\nb",
+    ] {
+        let error = update(&inside, &[], &[("a", "2"), (name, "new")])
+            .unwrap_err()
+            .0;
+        assert!(
+            error.contains(&name.escape_debug().to_string()),
+            "{name}: {error}"
+        );
     }
-    assert!(update(&inside, &["folder/x"], &[]).unwrap_err().0.contains("link"));
+    assert!(
+        update(&inside, &["folder/x"], &[])
+            .unwrap_err()
+            .0
+            .contains("link")
+    );
     assert_eq!(fs::read(outside.join("x")).unwrap(), b"old");
     assert_eq!(fs::read(inside.join("a")).unwrap(), b"1");
 }
@@ -84,21 +115,39 @@ fn listing(root: &Path) -> Vec<String> {
 
 #[test]
 fn an_update_and_its_rollback_may_be_interrupted_after_any_move() {
-    let old = [("a", "1"), ("b/x", "1"), ("c", "1"), ("d/gone", "1"), ("d/x", "1")];
-    let new = files(&[("a", "2"), ("b", "2"), ("c/y/z", "2"), ("d/new", "2"), ("d/x", "2")]);
+    let old = [
+        ("a", "1"),
+        ("b/x", "1"),
+        ("c", "1"),
+        ("d/gone", "1"),
+        ("d/x", "1"),
+    ];
+    let new = files(&[
+        ("a", "2"),
+        ("b", "2"),
+        ("c/y/z", "2"),
+        ("d/new", "2"),
+        ("d/x", "2"),
+    ]);
     for (done, undone) in (0..=8).flat_map(|done| (0..=done).map(move |undone| (done, undone))) {
         let root = tempfile::tempdir().unwrap();
         update(root.path(), &[], &old).unwrap();
         let mut folder = Folder::open(root.path(), "", Permissions::default()).unwrap();
-        let changes = folder.compare(&new, &files(&old).into_keys().collect()).unwrap();
+        let changes = folder
+            .compare(&new, &files(&old).into_keys().collect())
+            .unwrap();
         folder.lock().unwrap();
         let moves = Moves::plan(&folder, &changes).unwrap();
         assert_eq!(moves.all.len(), 8);
         moves.prepare(&changes).unwrap();
         (0..done).for_each(|number| moves.go(number, false).unwrap());
-        (undone..done).rev().for_each(|number| moves.go(number, true).unwrap());
+        (undone..done)
+            .rev()
+            .for_each(|number| moves.go(number, true).unwrap());
         drop(folder);
-        Folder::open(root.path(), "", Permissions::default()).unwrap().finish();
+        Folder::open(root.path(), "", Permissions::default())
+            .unwrap()
+            .finish();
         assert_eq!(
             listing(root.path()),
             ["a=1", "b=(x=1)", "c=1", "d=(gone=1 x=1)"],
@@ -108,12 +157,18 @@ fn an_update_and_its_rollback_may_be_interrupted_after_any_move() {
 }
 
 #[test]
-#[cfg_attr(tribune_portable, ignore = "needs directories that inherit the set-group-ID bit")]
+#[cfg_attr(
+    tribune_portable,
+    ignore = "needs directories that inherit the set-group-ID bit"
+)]
 fn new_directories_keep_the_bit_that_passes_their_group_on() {
     let root = tempfile::tempdir().unwrap();
     fs::set_permissions(root.path(), fs::Permissions::from_mode(0o2750)).unwrap();
     update(root.path(), &[], &[("a/b/c", "1")]).unwrap();
-    assert_eq!(root.path().join("a/b").metadata().unwrap().mode() & 0o7777, 0o2750);
+    assert_eq!(
+        root.path().join("a/b").metadata().unwrap().mode() & 0o7777,
+        0o2750
+    );
     update(root.path(), &["a/b/c"], &[]).unwrap();
     assert!(listing(root.path()).is_empty());
 }
@@ -125,7 +180,12 @@ fn files_that_are_current_stay_so_in_each_comparison() {
     update(root.path(), &[], &keys).unwrap();
     let folder = Folder::open(root.path(), "", Permissions::default()).unwrap();
     for _ in 0..2 {
-        assert!(folder.compare(&files(&keys), &BTreeSet::new()).unwrap().is_empty());
+        assert!(
+            folder
+                .compare(&files(&keys), &BTreeSet::new())
+                .unwrap()
+                .is_empty()
+        );
     }
 }
 
@@ -142,10 +202,25 @@ fn many_files_are_synced_together() {
 #[test]
 fn keys_may_be_renamed_only_in_case() {
     let root = tempfile::tempdir().unwrap();
-    update(root.path(), &[], &[("app/x", "1"), ("db", "1"), ("\u{e4}", "1")]).unwrap();
-    update(root.path(), &["app/x", "db", "\u{e4}"], &[("App/x", "1"), ("Db", "2")]).unwrap();
+    update(
+        root.path(),
+        &[],
+        &[("app/x", "1"), ("db", "1"), ("\u{e4}", "1")],
+    )
+    .unwrap();
+    update(
+        root.path(),
+        &["app/x", "db", "\u{e4}"],
+        &[("App/x", "1"), ("Db", "2")],
+    )
+    .unwrap();
     assert_eq!(listing(root.path()), ["App=(x=1)", "Db=2"]);
-    update(root.path(), &["App/x", "Db"], &[("app", "3"), ("db/y", "3")]).unwrap();
+    update(
+        root.path(),
+        &["App/x", "Db"],
+        &[("app", "3"), ("db/y", "3")],
+    )
+    .unwrap();
     assert_eq!(listing(root.path()), ["app=3", "db=(y=3)"]);
 }
 
@@ -168,7 +243,9 @@ fn an_old_spelling_goes_first_and_returns_after_an_interruption() {
         moves.prepare(&changes).unwrap();
         (0..done).for_each(|number| moves.go(number, false).unwrap());
         drop(folder);
-        Folder::open(root.path(), "", Permissions::default()).unwrap().finish();
+        Folder::open(root.path(), "", Permissions::default())
+            .unwrap()
+            .finish();
         assert_eq!(listing(root.path()), ["app=(x=1)", "db=1"], "{done}");
     }
 }
@@ -181,7 +258,12 @@ fn two_spellings_get_two_files_or_an_error() {
     let before = listing(root.path());
     let result = update(root.path(), &["Db"], &[("Db", "1"), ("db", "2")]);
     if ignores_case {
-        assert!(result.unwrap_err().0.contains("cannot tell \"db\" from \"Db\""));
+        assert!(
+            result
+                .unwrap_err()
+                .0
+                .contains("cannot tell \"db\" from \"Db\"")
+        );
         assert_eq!(listing(root.path()), before);
     } else {
         result.unwrap();
@@ -195,9 +277,16 @@ struct ExfatDisk(tempfile::TempDir);
 impl ExfatDisk {
     fn mount() -> ExfatDisk {
         let disk = ExfatDisk(tempfile::tempdir().unwrap());
-        File::create(disk.0.path().join("image")).unwrap().set_len(16 << 20).unwrap();
+        File::create(disk.0.path().join("image"))
+            .unwrap()
+            .set_len(16 << 20)
+            .unwrap();
         let script = "mkdir disk && mkfs.exfat image && mount -t exfat-fuse -o loop image disk";
-        let output = Command::new("sh").args(["-c", script]).current_dir(&disk.0).output().unwrap();
+        let output = Command::new("sh")
+            .args(["-c", script])
+            .current_dir(&disk.0)
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{output:?}");
         disk
     }
@@ -211,7 +300,10 @@ impl Drop for ExfatDisk {
     fn drop(&mut self) {
         // A busy disk needs `--lazy`, which fails where procfs is hidden.
         let script = r#"umount "$0" || umount --lazy "$0""#;
-        let _ = Command::new("sh").args(["-c", script]).arg(self.root()).status();
+        let _ = Command::new("sh")
+            .args(["-c", script])
+            .arg(self.root())
+            .status();
     }
 }
 
@@ -222,23 +314,47 @@ fn a_disk_that_ignores_case_loses_no_file() {
     let root = disk.root();
     fs::write(root.join("MINE"), "0").unwrap();
     let both = files(&[("DB", "1"), ("db", "2")]);
-    let error = check_spellings(&root.join("new"), &both, [].into_iter()).unwrap_err().0;
+    let error = check_spellings(&root.join("new"), &both, [].into_iter())
+        .unwrap_err()
+        .0;
     assert!(error.contains("cannot tell \"db\" from \"DB\""), "{error}");
     update(&root, &[], &[("app/x", "1"), ("db", "1")]).unwrap();
-    for (added, other) in [("Db", "db"), ("App/y", "app/x"), ("DB/x", "db"), ("mine", "MINE")] {
+    for (added, other) in [
+        ("Db", "db"),
+        ("App/y", "app/x"),
+        ("DB/x", "db"),
+        ("mine", "MINE"),
+    ] {
         let new = [("app/x", "2"), ("db", "2"), (added, "2")];
         let error = update(&root, &["app/x", "db"], &new).unwrap_err().0;
-        assert!([added, other].iter().all(|name| error.contains(&format!("{name:?}"))), "{error}");
+        assert!(
+            [added, other]
+                .iter()
+                .all(|name| error.contains(&format!("{name:?}"))),
+            "{error}"
+        );
     }
-    let error = update(&root, &[], &[("\u{c4}", "1"), ("\u{e4}", "2")]).unwrap_err().0;
+    let error = update(&root, &[], &[("\u{c4}", "1"), ("\u{e4}", "2")])
+        .unwrap_err()
+        .0;
     assert!(error.contains("cannot tell"), "{error}");
     assert_eq!(listing(&root), ["MINE=0", "app=(x=1)", "db=1"]);
 
     // The contents are the same, so only the names show that there is something to do.
     let renamed = [("App/x", "1"), ("Db", "1")];
     let unlocked = Folder::open(&root, "", Permissions::default()).unwrap();
-    assert!(!unlocked.compare(&files(&renamed), &BTreeSet::new()).unwrap().is_empty());
+    assert!(
+        !unlocked
+            .compare(&files(&renamed), &BTreeSet::new())
+            .unwrap()
+            .is_empty()
+    );
     update(&root, &["app/x", "db", "mine"], &renamed).unwrap();
     assert_eq!(listing(&root), ["App=(x=1)", "Db=1", "MINE=0"]);
-    assert!(unlocked.compare(&files(&renamed), &BTreeSet::new()).unwrap().is_empty());
+    assert!(
+        unlocked
+            .compare(&files(&renamed), &BTreeSet::new())
+            .unwrap()
+            .is_empty()
+    );
 }

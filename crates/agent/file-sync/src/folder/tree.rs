@@ -33,12 +33,16 @@ impl Tree {
     /// Creates the directory if it is missing.
     pub fn open(path: &Path, permissions: Permissions) -> Result<Tree, FolderError> {
         let create = || {
-            let missing =
-                path.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists());
+            let missing = path
+                .ancestors()
+                .take_while(|it| !it.as_os_str().is_empty() && !it.exists());
             for directory in Vec::from_iter(missing).into_iter().rev() {
                 std::fs::create_dir_all(directory)?;
-                let permissions =
-                    if directory == path { permissions } else { permissions.defaults() };
+                let permissions = if directory == path {
+                    permissions
+                } else {
+                    permissions.defaults()
+                };
                 permissions.set_on_directory(&Tree::existing(directory)?.root)?;
             }
             Tree::existing(path)
@@ -49,7 +53,10 @@ impl Tree {
     /// Opens a directory without creating it.
     pub fn existing(path: &Path) -> io::Result<Tree> {
         let root = fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        Ok(Tree { path: path.to_owned(), root: root.into() })
+        Ok(Tree {
+            path: path.to_owned(),
+            root: root.into(),
+        })
     }
 
     pub fn directory(&self, name: &str) -> io::Result<File> {
@@ -89,7 +96,9 @@ impl Tree {
 
     /// None if the file does not exist.
     pub fn text(&self, name: &str) -> Result<Option<String>, FolderError> {
-        let text = self.file(name).and_then(|file| io::read_to_string(file.take(TEXT_BYTES_MAX)));
+        let text = self
+            .file(name)
+            .and_then(|file| io::read_to_string(file.take(TEXT_BYTES_MAX)));
         match text {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             text => text.map(Some).map_err(|error| self.failure(name, &error)),
@@ -127,7 +136,10 @@ impl Tree {
         };
         let all: Vec<_> = directory?.collect::<Result<_, _>>()?;
         let names = all.iter().map(|entry| entry.file_name().to_string_lossy());
-        Ok(names.filter(|it| it != "." && it != "..").map(|it| format!("{name}/{it}")).collect())
+        Ok(names
+            .filter(|it| it != "." && it != "..")
+            .map(|it| format!("{name}/{it}"))
+            .collect())
     }
 
     pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -137,7 +149,13 @@ impl Tree {
 
     pub fn link(&self, from: &str, to: &str) -> io::Result<()> {
         let ((from_parent, from), (to_parent, to)) = (self.parent(from)?, self.parent(to)?);
-        Ok(fs::linkat(from_parent, from, to_parent, to, AtFlags::empty())?)
+        Ok(fs::linkat(
+            from_parent,
+            from,
+            to_parent,
+            to,
+            AtFlags::empty(),
+        )?)
     }
 
     pub fn remove_empty(&self, name: &str) -> io::Result<()> {
@@ -149,7 +167,9 @@ impl Tree {
         match self.type_of(name)? {
             None => Ok(()),
             Some(FileType::Directory) => {
-                self.entries(name)?.iter().try_for_each(|entry| self.remove_all(entry))?;
+                self.entries(name)?
+                    .iter()
+                    .try_for_each(|entry| self.remove_all(entry))?;
                 self.remove_empty(name)
             }
             Some(_) => self
@@ -165,7 +185,14 @@ impl Tree {
     }
 
     pub fn failure(&self, name: &str, error: &io::Error) -> FolderError {
-        failure(&if name.is_empty() { self.path.clone() } else { self.path.join(name) }, error)
+        failure(
+            &if name.is_empty() {
+                self.path.clone()
+            } else {
+                self.path.join(name)
+            },
+            error,
+        )
     }
 
     fn parent<'a>(&self, name: &'a str) -> io::Result<(File, &'a str)> {
@@ -177,7 +204,9 @@ impl Tree {
     fn descend(&self, name: &str, permissions: Option<Permissions>) -> io::Result<File> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mut parent = self.root.try_clone()?;
-        let mode = permissions.and_then(Permissions::directory_mode).unwrap_or(0o777);
+        let mode = permissions
+            .and_then(Permissions::directory_mode)
+            .unwrap_or(0o777);
         for part in name.split('/').filter(|part| !part.is_empty()) {
             let is_new = permissions.is_some()
                 && match fs::mkdirat(&parent, part, files::mode(mode)) {
@@ -189,7 +218,9 @@ impl Tree {
                 found.is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Symlink)
             };
             let opened = fs::openat(&parent, part, flags, Mode::empty());
-            parent = opened.map_err(|error| if is_link() { Errno::LOOP } else { error })?.into();
+            parent = opened
+                .map_err(|error| if is_link() { Errno::LOOP } else { error })?
+                .into();
             if let Some(permissions) = permissions.filter(|_| is_new) {
                 permissions.set_on_directory(&parent)?;
             }
@@ -209,7 +240,10 @@ pub(super) fn parents(name: &str) -> impl DoubleEndedIterator<Item = &str> {
 }
 
 pub(super) fn is_other_type(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::IsADirectory | io::ErrorKind::NotADirectory)
+    matches!(
+        error.kind(),
+        io::ErrorKind::IsADirectory | io::ErrorKind::NotADirectory
+    )
 }
 
 fn failure(path: &Path, error: &io::Error) -> FolderError {

@@ -100,7 +100,10 @@ impl CatalogFeed {
 impl Response {
     /// The request is sent with the first read, so the limit on silence covers it too.
     fn open(reader: &Reader, from: String, is_stale: bool) -> Response {
-        let mut params = vec![("topic", "services".to_owned()), ("topic", "nodes".to_owned())];
+        let mut params = vec![
+            ("topic", "services".to_owned()),
+            ("topic", "nodes".to_owned()),
+        ];
         let optional = [("from", from), ("dc", reader.datacenter.clone())];
         params.extend(optional.into_iter().filter(|(_, value)| !value.is_empty()));
         params.extend(is_stale.then(|| ("stale", "true".to_owned())));
@@ -128,13 +131,26 @@ impl Collector {
                 // A snapshot that breaks off starts again with another reason.
                 let is_of_rights = decode::<Reset>(event)?.reason == "rights"
                     || self.update.reset == Some(ResetCause::Rights);
-                let cause = if is_of_rights { ResetCause::Rights } else { ResetCause::Other };
-                self.update = Update { reset: Some(cause), ..Update::default() };
+                let cause = if is_of_rights {
+                    ResetCause::Rights
+                } else {
+                    ResetCause::Other
+                };
+                self.update = Update {
+                    reset: Some(cause),
+                    ..Update::default()
+                };
                 self.empty_since = Some(Instant::now());
                 false
             }
             "instance" => {
-                let Change::<CheckServiceNode> { node, name, after, more, .. } = decode(event)?;
+                let Change::<CheckServiceNode> {
+                    node,
+                    name,
+                    after,
+                    more,
+                    ..
+                } = decode(event)?;
                 let row = after.and_then(|row| Row::of(row, settings));
                 // A snapshot need not name what it lacks.
                 if row.is_some() || self.update.reset.is_none() {
@@ -144,13 +160,22 @@ impl Collector {
                 !more
             }
             "node" => {
-                let Change::<IgnoredAny> { name, deleted, more, .. } = decode(event)?;
+                let Change::<IgnoredAny> {
+                    name,
+                    deleted,
+                    more,
+                    ..
+                } = decode(event)?;
                 self.update.nodes.push((name, !deleted));
                 !more
             }
             "ready" => true,
             "bookmark" => {
-                let Bookmark { known_leader, last_contact, .. } = decode(event)?;
+                let Bookmark {
+                    known_leader,
+                    last_contact,
+                    ..
+                } = decode(event)?;
                 self.is_cut_off = !known_leader || last_contact > AGE_MS_MAX;
                 self.update.is_empty()
             }
@@ -185,7 +210,16 @@ mod tests {
         let ((news, mut received), (problem, last_problem)) =
             (mpsc::channel(1), watch::channel(None));
         let ((settings, datacenter), mut tasks) = (Default::default(), JoinSet::new());
-        tasks.spawn(Reader { api: Arc::new(agent), settings, datacenter, news, problem }.run());
+        tasks.spawn(
+            Reader {
+                api: Arc::new(agent),
+                settings,
+                datacenter,
+                news,
+                problem,
+            }
+            .run(),
+        );
         let mut all = Vec::new();
         let collect = async { while received.recv_many(&mut all, 1).await > 0 {} };
         assert!(timeout(Duration::from_secs(60), collect).await.is_err());
@@ -213,30 +247,50 @@ mod tests {
                 let data = serde_json::json!({ "Index": 2, "Name": id, "More": more });
                 format!("event: node\nid: {id}\ndata: {data}\n\n")
             };
-            Ok(match params.iter().find(|(name, _)| *name == "from").map(|(_, id)| id.as_str()) {
-                None => [RESET, READY, &node("2.0-a", true)].concat(),
-                Some("2.0-a") => node("2-a", false),
-                Some(_) => String::new(),
-            })
+            Ok(
+                match params
+                    .iter()
+                    .find(|(name, _)| *name == "from")
+                    .map(|(_, id)| id.as_str())
+                {
+                    None => [RESET, READY, &node("2.0-a", true)].concat(),
+                    Some("2.0-a") => node("2-a", false),
+                    Some(_) => String::new(),
+                },
+            )
         });
         let (news, _) = news_of(agent).await;
-        let [_, News::Update(write)] = &*news else { panic!("{news:?}") };
-        assert_eq!(write.nodes, [("2.0-a".to_owned(), true), ("2-a".to_owned(), true)]);
+        let [_, News::Update(write)] = &*news else {
+            panic!("{news:?}")
+        };
+        assert_eq!(
+            write.nodes,
+            [("2.0-a".to_owned(), true), ("2-a".to_owned(), true)]
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_blocked_route_is_not_blamed_on_the_token() {
         for (text, expected) in [
             ("ACL not found", Denial::Token),
-            (tribune_api::messages::ENDPOINT_BLOCKED, Denial::BlockedEndpoint),
-            ("http_config.block_endpoints contains \"/v1/catalog\"", Denial::BlockedEndpoint),
+            (
+                tribune_api::messages::ENDPOINT_BLOCKED,
+                Denial::BlockedEndpoint,
+            ),
+            (
+                "http_config.block_endpoints contains \"/v1/catalog\"",
+                Denial::BlockedEndpoint,
+            ),
         ] {
             let agent = FakeAgent::streaming(move |_| Err(Error::refusal(403, text.as_bytes())));
             let (news, problem) = news_of(agent).await;
             assert!(matches!(news.first(), Some(News::Refused)), "{text}");
             let denial = problem.unwrap().denial().unwrap();
             assert_eq!(denial, expected);
-            assert_eq!(denial.to_string().contains("token"), expected == Denial::Token);
+            assert_eq!(
+                denial.to_string().contains("token"),
+                expected == Denial::Token
+            );
         }
     }
 
@@ -245,7 +299,11 @@ mod tests {
         let mut collector = Collector::default();
         let add = |(name, id, data): &(&str, &str, &str)| {
             let id = (!id.is_empty()).then(|| id.to_string());
-            let event = RawEvent { name: name.to_string(), id, data: data.to_string() };
+            let event = RawEvent {
+                name: name.to_string(),
+                id,
+                data: data.to_string(),
+            };
             let update = collector.add(&event, &Settings::default()).unwrap()?;
             Some((event.id.unwrap(), update.rows.len(), update.nodes.len()))
         };
@@ -260,7 +318,11 @@ mod tests {
             (r#"{"KnownLeader": true, "LastContact": 5000}"#, false),
             (r#"{"KnownLeader": true, "LastContact": 20000}"#, true),
         ] {
-            let event = RawEvent { name: "bookmark".into(), id: None, data: data.into() };
+            let event = RawEvent {
+                name: "bookmark".into(),
+                id: None,
+                data: data.into(),
+            };
             collector.add(&event, &Settings::default()).unwrap();
             assert_eq!(collector.is_cut_off, expected, "{data}");
         }
@@ -283,8 +345,17 @@ mod tests {
             ("bookmark", "3-a", "{}"),
         ]);
         let at = |id: &str, rows, nodes| Some((id.to_owned(), rows, nodes));
-        let expected =
-            [None, None, None, None, at("1-a", 1, 0), None, None, at("2-a", 1, 1), at("3-a", 0, 0)];
+        let expected = [
+            None,
+            None,
+            None,
+            None,
+            at("1-a", 1, 0),
+            None,
+            None,
+            at("2-a", 1, 1),
+            at("3-a", 0, 0),
+        ];
         assert_eq!(found, expected);
     }
 }

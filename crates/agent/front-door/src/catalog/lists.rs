@@ -29,23 +29,47 @@ pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
     let names: BTreeMap<String, Option<Vec<String>>> = serde_json::from_slice(&services.body)?;
     let mut reads = Vec::new();
     for (name, tags) in &names {
-        if tags.as_deref().is_some_and(|tags| has_routing_tags(tags, &reader.settings)) {
+        if tags
+            .as_deref()
+            .is_some_and(|tags| has_routing_tags(tags, &reader.settings))
+        {
             let call = Call::new("GET", "/v1/health/service/", name);
             reads.push(list::<CheckServiceNode>(reader, call));
         }
     }
-    let instances = stream::iter(reads).buffered(READS_AT_ONCE_MAX).try_concat().await?;
+    let instances = stream::iter(reads)
+        .buffered(READS_AT_ONCE_MAX)
+        .try_concat()
+        .await?;
     let row_of = |row: CheckServiceNode| {
-        let id = RowId { node: row.node.node.to_lowercase(), id: row.service.id.clone() };
+        let id = RowId {
+            node: row.node.node.to_lowercase(),
+            id: row.service.id.clone(),
+        };
         (id, Row::of(row, &reader.settings))
     };
     let rows = instances.into_iter().map(row_of).collect();
     let nodes = list::<Node>(reader, Call::new("GET", "/v1/catalog/nodes", "")).await?;
-    let nodes = Vec::from_iter(nodes.into_iter().map(|node| (node.node.to_lowercase(), true)));
+    let nodes = Vec::from_iter(
+        nodes
+            .into_iter()
+            .map(|node| (node.node.to_lowercase(), true)),
+    );
     reader.report((names.is_empty() || nodes.is_empty()).then_some(CatalogError::SeesNothing));
-    let cause = if services.is_filtered { ResetCause::Rights } else { ResetCause::Other };
+    let cause = if services.is_filtered {
+        ResetCause::Rights
+    } else {
+        ResetCause::Other
+    };
     // The receiver ends this task when it ends itself.
-    let _ = reader.news.send(News::Update(Update { reset: Some(cause), rows, nodes })).await;
+    let _ = reader
+        .news
+        .send(News::Update(Update {
+            reset: Some(cause),
+            rows,
+            nodes,
+        }))
+        .await;
     sleep(ROUND_PAUSE).await;
     let after = |path, index: u64| fetch(reader, Call::new("GET", path, "").with("index", index));
     tokio::select! {
@@ -60,8 +84,11 @@ async fn list<T: DeserializeOwned>(reader: &Reader, call: Call) -> Result<Vec<T>
 }
 
 async fn fetch(reader: &Reader, call: Call) -> Result<Fetched, CatalogError> {
-    let call =
-        if reader.datacenter.is_empty() { call } else { call.with("dc", &reader.datacenter) };
+    let call = if reader.datacenter.is_empty() {
+        call
+    } else {
+        call.with("dc", &reader.datacenter)
+    };
     let answer = reader.api.fetch(call.path_and_query()).await?;
     if answer.status == 200 {
         return Ok(answer);
@@ -83,8 +110,10 @@ mod tests {
     /// The index is also the port of the only tagged instance.
     async fn answer(mut indexes: watch::Receiver<u64>, target: String) -> Fetched {
         let (path, query) = target.split_once('?').unwrap();
-        let after =
-            query.strip_suffix("dc=west").unwrap().trim_matches(|sign: char| !sign.is_numeric());
+        let after = query
+            .strip_suffix("dc=west")
+            .unwrap()
+            .trim_matches(|sign: char| !sign.is_numeric());
         let after = after.parse().unwrap_or(0);
         let index = *indexes.wait_for(|index| *index > after).await.unwrap();
         let tags = ["urlprefix-/"];
@@ -108,13 +137,28 @@ mod tests {
         let agent = FakeAgent::reading(move |target| answer(indexes.clone(), target).map(Ok));
         let (api, datacenter) = (Arc::new(agent), "west".to_owned());
         let (settings, problem) = Default::default();
-        let _reader = tokio::spawn(Reader { api, settings, datacenter, news, problem }.run());
+        let _reader = tokio::spawn(
+            Reader {
+                api,
+                settings,
+                datacenter,
+                news,
+                problem,
+            }
+            .run(),
+        );
         let mut mirror = super::super::mirror::Mirror::default();
         for port in [1, 2] {
-            let Some(News::Update(update)) = received.recv().await else { panic!("no update") };
+            let Some(News::Update(update)) = received.recv().await else {
+                panic!("no update")
+            };
             mirror.apply(update, &mut Default::default());
             assert_eq!(mirror.rows("web")[0].row().service.port, port);
-            assert!(tokio::time::timeout(ROUND_PAUSE * 10, received.recv()).await.is_err());
+            assert!(
+                tokio::time::timeout(ROUND_PAUSE * 10, received.recv())
+                    .await
+                    .is_err()
+            );
             index.send_modify(|index| *index += 1);
         }
     }

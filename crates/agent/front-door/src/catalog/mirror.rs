@@ -72,7 +72,11 @@ impl Update {
 impl Mirror {
     /// Adds what has changed to `changed`.
     pub fn apply(&mut self, update: Update, changed: &mut Changed) {
-        let Update { reset, mut rows, nodes } = update;
+        let Update {
+            reset,
+            mut rows,
+            nodes,
+        } = update;
         if reset.is_some() {
             let present: HashSet<&RowId> = rows.iter().map(|(id, _)| id).collect();
             let gone = self.rows.keys().filter(|id| !present.contains(id));
@@ -93,7 +97,8 @@ impl Mirror {
             }
             if let Some(Row(old)) = self.rows.remove(&id) {
                 let CheckServiceNode { node, service, .. } = old.row();
-                self.by_service.remove(&(service.service.clone(), id.clone()));
+                self.by_service
+                    .remove(&(service.service.clone(), id.clone()));
                 let has_left = reset != Some(ResetCause::Rights) && !self.nodes.contains(&id.node);
                 let left = changed.entry(service.service.clone()).or_default();
                 left.extend(has_left.then(|| node.node.clone()));
@@ -117,13 +122,18 @@ impl Mirror {
     }
 
     pub fn rows(&self, service: &str) -> Vec<SharedRow> {
-        self.ids(service).filter_map(|id| self.rows.get(id)).map(|Row(row)| row.clone()).collect()
+        self.ids(service)
+            .filter_map(|id| self.rows.get(id))
+            .map(|Row(row)| row.clone())
+            .collect()
     }
 
     fn ids<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a RowId> {
         let first = (service.to_owned(), RowId::default());
         let from_first = self.by_service.iter_from(Bound::Included(&first));
-        from_first.take_while(move |(name, _)| name == service).map(|(_, id)| id)
+        from_first
+            .take_while(move |(name, _)| name == service)
+            .map(|(_, id)| id)
     }
 }
 
@@ -136,29 +146,45 @@ mod tests {
     const TAG: &str = "urlprefix-/";
 
     fn row(service: Value, checks: Value) -> (RowId, Option<Row>) {
-        let id = RowId { node: "a".into(), id: service["ID"].as_str().unwrap().into() };
+        let id = RowId {
+            node: "a".into(),
+            id: service["ID"].as_str().unwrap().into(),
+        };
         let row = json!({ "Node": { "Node": "A" }, "Service": service, "Checks": checks });
         let row = serde_json::from_slice(row.to_string().as_bytes()).unwrap();
         (id, Row::of(row, &Settings::default()))
     }
 
     fn instance(id: &str, service: &str, tag: &str) -> (RowId, Option<Row>) {
-        row(json!({ "ID": id, "Service": service, "Tags": [tag] }), json!([]))
+        row(
+            json!({ "ID": id, "Service": service, "Tags": [tag] }),
+            json!([]),
+        )
     }
 
     fn snapshot(cause: ResetCause, rows: Vec<(RowId, Option<Row>)>) -> Update {
         let nodes = rows.iter().map(|(id, _)| (id.node.clone(), true)).collect();
-        Update { reset: Some(cause), rows, nodes }
+        Update {
+            reset: Some(cause),
+            rows,
+            nodes,
+        }
     }
 
     fn write(row: (RowId, Option<Row>)) -> Update {
-        Update { rows: vec![row], ..Update::default() }
+        Update {
+            rows: vec![row],
+            ..Update::default()
+        }
     }
 
     /// What the last update changes, and the services afterwards.
     fn after(updates: impl IntoIterator<Item = Update>) -> String {
         let (mut mirror, mut changed) = (Mirror::default(), Changed::new());
-        mirror.apply(snapshot(ResetCause::Other, vec![instance("w", "web", TAG)]), &mut changed);
+        mirror.apply(
+            snapshot(ResetCause::Other, vec![instance("w", "web", TAG)]),
+            &mut changed,
+        );
         for update in updates {
             changed.clear();
             mirror.apply(update, &mut changed);
@@ -169,7 +195,10 @@ mod tests {
     #[test]
     fn a_snapshot_changes_only_the_services_that_differ() {
         let (web, api) = (instance("w", "web", TAG), instance("a", "api", TAG));
-        let more = snapshot(ResetCause::Other, vec![web, api.clone(), instance("d", "db", "v1")]);
+        let more = snapshot(
+            ResetCause::Other,
+            vec![web, api.clone(), instance("d", "db", "v1")],
+        );
         assert_eq!(after([more]), r#"{"api": {}} ["api", "web"]"#);
         let other = snapshot(ResetCause::Other, vec![api]);
         assert_eq!(after([other]), r#"{"api": {}, "web": {}} ["api"]"#);
@@ -177,7 +206,10 @@ mod tests {
 
     #[test]
     fn an_instance_leaves_with_its_tags_or_its_name() {
-        assert_eq!(after([write(instance("w", "web", "v1"))]), r#"{"web": {}} []"#);
+        assert_eq!(
+            after([write(instance("w", "web", "v1"))]),
+            r#"{"web": {}} []"#
+        );
         let renamed = write(instance("w", "shop", TAG));
         assert_eq!(after([renamed]), r#"{"shop": {}, "web": {}} ["shop"]"#);
     }
@@ -185,10 +217,19 @@ mod tests {
     #[test]
     fn a_node_has_left_if_it_is_gone_and_not_just_hidden() {
         let nodes = vec![("a".to_owned(), false)];
-        let leave = Update { nodes, ..write((instance("w", "web", TAG).0, None)) };
+        let leave = Update {
+            nodes,
+            ..write((instance("w", "web", TAG).0, None))
+        };
         assert_eq!(after([leave]), r#"{"web": {"A"}} []"#);
-        assert_eq!(after([snapshot(ResetCause::Other, vec![])]), r#"{"web": {"A"}} []"#);
-        assert_eq!(after([snapshot(ResetCause::Rights, vec![])]), r#"{"web": {}} []"#);
+        assert_eq!(
+            after([snapshot(ResetCause::Other, vec![])]),
+            r#"{"web": {"A"}} []"#
+        );
+        assert_eq!(
+            after([snapshot(ResetCause::Rights, vec![])]),
+            r#"{"web": {}} []"#
+        );
     }
 
     #[test]
@@ -202,9 +243,15 @@ mod tests {
         let checked = |status: &str, index: u64| {
             let check =
                 json!({ "Status": status, "Output": index.to_string(), "ModifyIndex": index });
-            write(row(json!({ "ID": "w", "Service": "web", "Tags": [TAG] }), json!([check])))
+            write(row(
+                json!({ "ID": "w", "Service": "web", "Tags": [TAG] }),
+                json!([check]),
+            ))
         };
-        assert_eq!(after([checked("passing", 5), checked("passing", 6)]), r#"{} ["web"]"#);
+        assert_eq!(
+            after([checked("passing", 5), checked("passing", 6)]),
+            r#"{} ["web"]"#
+        );
         let failed = after([checked("passing", 5), checked("critical", 6)]);
         assert_eq!(failed, r#"{"web": {}} ["web"]"#);
     }

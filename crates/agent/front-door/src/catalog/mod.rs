@@ -69,7 +69,9 @@ impl Reader {
         let must_pause = !has_feed || !matches!(error, CatalogError::Request(_));
         if !has_feed {
             *feed = CatalogFeed::default();
-            let Err(failure) = lists::round(self).await else { return };
+            let Err(failure) = lists::round(self).await else {
+                return;
+            };
             error = failure;
         }
         if error.denial().is_some() {
@@ -84,7 +86,11 @@ impl Reader {
     /// Logs a problem when it begins and when it ends.
     fn report(&self, problem: Option<CatalogError>) {
         let class = |error: &CatalogError| {
-            (matches!(error, CatalogError::SeesNothing), error.status(), error.denial())
+            (
+                matches!(error, CatalogError::SeesNothing),
+                error.status(),
+                error.denial(),
+            )
         };
         let is_new = self.problem.borrow().as_deref().map(class) != problem.as_ref().map(class);
         match problem.as_ref().filter(|_| is_new) {

@@ -73,7 +73,10 @@ impl AnswerMemory {
     fn encoded(mut self, body: Vec<u8>) -> Result<Reply, HttpError> {
         let body = body.into_boxed_slice();
         self.add(body.len())?;
-        Ok(Reply { reservation: self.reservation, ..Reply::encoded(body.into()) })
+        Ok(Reply {
+            reservation: self.reservation,
+            ..Reply::encoded(body.into())
+        })
     }
 
     /// A list in the order of the keys. Only one item at a time needs to exist in decoded form.
@@ -115,6 +118,9 @@ impl AnswerMemory {
             body.extend_from_slice(&part);
         }
         body.extend_from_slice(end);
-        Ok(Reply { reservation: self.reservation, ..Reply::encoded(body.into()) })
+        Ok(Reply {
+            reservation: self.reservation,
+            ..Reply::encoded(body.into())
+        })
     }
 }

@@ -49,18 +49,30 @@ impl Observers {
 
     /// The services of all load balancers.
     pub fn status(&self) -> Vec<BalancedService> {
-        self.0.load_full().iter().flat_map(|observer| observer.status()).collect()
+        self.0
+            .load_full()
+            .iter()
+            .flat_map(|observer| observer.status())
+            .collect()
     }
 
     /// One row for each load balancer, without instances. It includes those that choose the service
     /// by the host of a request, which have no status before their first one.
     pub fn listeners(&self) -> Vec<BalancedService> {
-        self.0.load_full().iter().flat_map(|observer| observer.listeners()).collect()
+        self.0
+            .load_full()
+            .iter()
+            .flat_map(|observer| observer.listeners())
+            .collect()
     }
 
     /// The table of each front door.
     pub fn tables(&self, query: &RoutesQuery) -> Vec<RoutesReport> {
-        self.0.load_full().iter().filter_map(|observer| observer.routes(query)).collect()
+        self.0
+            .load_full()
+            .iter()
+            .filter_map(|observer| observer.routes(query))
+            .collect()
     }
 
     /// The same for the parameters `search`, `offset` and `limit`.
@@ -70,10 +82,20 @@ impl Observers {
     pub fn routes(&self, params: &Params) -> Result<Vec<RoutesReport>, HttpError> {
         let number = |name: &str| {
             let invalid = |_| HttpError::bad(format!("{name} must be a whole number, 0 or more"));
-            params.find(name).map(|text| text.parse::<usize>().map_err(invalid)).transpose()
+            params
+                .find(name)
+                .map(|text| text.parse::<usize>().map_err(invalid))
+                .transpose()
         };
-        let (search, offset) = (params.get("search").to_owned(), number("offset")?.unwrap_or(0));
-        Ok(self.tables(&RoutesQuery { search, offset, limit: number("limit")? }))
+        let (search, offset) = (
+            params.get("search").to_owned(),
+            number("offset")?.unwrap_or(0),
+        );
+        Ok(self.tables(&RoutesQuery {
+            search,
+            offset,
+            limit: number("limit")?,
+        }))
     }
 
     /// What each front door with a listener for the request would do with it. If the URL has the
@@ -94,7 +116,11 @@ impl Observers {
         if let Some(error) = refusal.filter(|_| reports.is_empty()) {
             return Err(HttpError::bad(error.to_string()));
         }
-        let port = question.url.parse::<hyper::Uri>().ok().and_then(|url| url.port_u16());
+        let port = question
+            .url
+            .parse::<hyper::Uri>()
+            .ok()
+            .and_then(|url| url.port_u16());
         let has_port = |report: &UrlReport| {
             port.is_some_and(|port| report.listen.ends_with(&format!(":{port}")))
         };
@@ -111,10 +137,20 @@ impl Observers {
             let running = balancers.0.load_full();
             for (address, health) in running.iter().filter_map(|observer| observer.health()) {
                 let labels = vec![("balancer", address.to_string())];
-                let gauge = |(name, value)| ComputedGauge { name, labels: labels.clone(), value };
+                let gauge = |(name, value)| ComputedGauge {
+                    name,
+                    labels: labels.clone(),
+                    value,
+                };
                 gauges.extend(health_values(health).map(gauge));
             }
-            for BalancedService { listen, service, instances, .. } in balancers.status() {
+            for BalancedService {
+                listen,
+                service,
+                instances,
+                ..
+            } in balancers.status()
+            {
                 for instance in instances {
                     let id = format!("{}/{}", instance.node, instance.id);
                     let labels = vec![
@@ -122,8 +158,11 @@ impl Observers {
                         ("service", service.clone()),
                         ("instance", id),
                     ];
-                    let gauge =
-                        |(name, value)| ComputedGauge { name, labels: labels.clone(), value };
+                    let gauge = |(name, value)| ComputedGauge {
+                        name,
+                        labels: labels.clone(),
+                        value,
+                    };
                     gauges.extend(values(&instance).map(gauge));
                 }
             }
@@ -141,9 +180,14 @@ fn question(params: &Params) -> Result<Question, HttpError> {
     };
     let client = given("client").map(str::parse).transpose();
     Ok(Question {
-        url: given("url").ok_or_else(|| HttpError::bad("the parameter url is missing"))?.to_owned(),
+        url: given("url")
+            .ok_or_else(|| HttpError::bad("the parameter url is missing"))?
+            .to_owned(),
         method: params.get("method").to_ascii_uppercase(),
-        headers: params.all("header").map(header).collect::<Result<_, HttpError>>()?,
+        headers: params
+            .all("header")
+            .map(header)
+            .collect::<Result<_, HttpError>>()?,
         client: client.map_err(|_| HttpError::bad("client must be an IP address"))?,
         listener: given("listener").map(str::to_owned),
     })
@@ -153,8 +197,14 @@ fn health_values(health: Health) -> [(&'static str, f64); 4] {
     [
         ("load_balancer.failing", f64::from(health.is_failing)),
         ("load_balancer.outdated", f64::from(health.is_outdated)),
-        ("load_balancer.closed_routes", count_as_f64(health.closed_routes)),
-        ("load_balancer.refused_tags", count_as_f64(health.refused_tags)),
+        (
+            "load_balancer.closed_routes",
+            count_as_f64(health.closed_routes),
+        ),
+        (
+            "load_balancer.refused_tags",
+            count_as_f64(health.refused_tags),
+        ),
     ]
 }
 
@@ -164,7 +214,10 @@ fn values(instance: &BalancedInstance) -> [(&'static str, f64); 6] {
         ("load_balancer.requests", count_as_f64(instance.requests)),
         ("load_balancer.errors", count_as_f64(instance.errors)),
         ("load_balancer.open_requests", f64::from(instance.open)),
-        ("load_balancer.in_use", if instance.out.is_empty() { 1.0 } else { 0.0 }),
+        (
+            "load_balancer.in_use",
+            if instance.out.is_empty() { 1.0 } else { 0.0 },
+        ),
         ("load_balancer.p50_seconds", seconds(instance.p50)),
         ("load_balancer.p99_seconds", seconds(instance.p99)),
     ]

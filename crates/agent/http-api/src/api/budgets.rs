@@ -53,7 +53,10 @@ impl Budgets {
                 return Ok(None);
             }
             let mut reservation = self.answer_reservation(transfer);
-            if reservation.grow_to_within(bytes, ANSWER_ROOM_TIME_MAX).await {
+            if reservation
+                .grow_to_within(bytes, ANSWER_ROOM_TIME_MAX)
+                .await
+            {
                 return Ok(Some(reservation));
             }
             Err(HttpError::busy(ANSWERS_BUSY))

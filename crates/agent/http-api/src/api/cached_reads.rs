@@ -39,7 +39,11 @@ impl CachedReads {
         if !known && seen.len() < READS_MAX {
             seen.insert(hasher.finish());
         }
-        if known && !revalidates { Cached::Hit } else { Cached::Miss }
+        if known && !revalidates {
+            Cached::Hit
+        } else {
+            Cached::Miss
+        }
     }
 }
 
@@ -48,7 +52,9 @@ impl Cached {
         match self {
             Cached::No => reply,
             Cached::Miss if age_s == 0 => reply.with(CACHE, HeaderValue::from_static("MISS")),
-            _ => reply.with(CACHE, HeaderValue::from_static("HIT")).with(AGE, age_s),
+            _ => reply
+                .with(CACHE, HeaderValue::from_static("HIT"))
+                .with(AGE, age_s),
         }
     }
 }
@@ -62,6 +68,9 @@ mod tests {
         let cached = CachedReads::default();
         let reads = [("a", false), ("a", false), ("b", false), ("a", true)];
         let found = reads.map(|(read, revalidates)| cached.note(&read, revalidates));
-        assert_eq!(found, [Cached::Miss, Cached::Hit, Cached::Miss, Cached::Miss]);
+        assert_eq!(
+            found,
+            [Cached::Miss, Cached::Hit, Cached::Miss, Cached::Miss]
+        );
     }
 }

@@ -33,7 +33,10 @@ mod tests {
     use super::*;
 
     fn event(name: &str) -> UserEvent {
-        UserEvent { name: name.into(), ..UserEvent::default() }
+        UserEvent {
+            name: name.into(),
+            ..UserEvent::default()
+        }
     }
 
     #[test]

@@ -50,7 +50,10 @@ struct Fragment {
 impl Fragment {
     /// Its bytes, if it was made of the same rows. The key ensures that the form is the same.
     fn bytes_of(&self, piece: &Piece) -> Option<Bytes> {
-        self.piece.rows().eq(piece.rows()).then(|| self.bytes.clone())
+        self.piece
+            .rows()
+            .eq(piece.rows())
+            .then(|| self.bytes.clone())
     }
 }
 
@@ -72,7 +75,10 @@ impl Fragments {
         for (piece, found) in pieces.into_iter().zip(found) {
             let part = found.unwrap_or_else(|| {
                 let bytes = piece.render(layout);
-                made.extend(keeps.then(|| Fragment { piece, bytes: bytes.clone() }));
+                made.extend(keeps.then(|| Fragment {
+                    piece,
+                    bytes: bytes.clone(),
+                }));
                 bytes
             });
             bytes += part.len();
@@ -115,21 +121,31 @@ impl Piece {
     /// The addresses of its rows, the main one first.
     pub fn rows(&self) -> impl Iterator<Item = usize> {
         let (main, node, checks) = match self {
-            Piece::Health(instance) => {
-                (address(&instance.service), Some(&instance.node), instance.checks.as_slice())
-            }
-            Piece::Service(instance) => {
-                (address(&instance.service), Some(&instance.node), [].as_slice())
-            }
+            Piece::Health(instance) => (
+                address(&instance.service),
+                Some(&instance.node),
+                instance.checks.as_slice(),
+            ),
+            Piece::Service(instance) => (
+                address(&instance.service),
+                Some(&instance.node),
+                [].as_slice(),
+            ),
             Piece::Check(row) => (address(row), None, [].as_slice()),
             Piece::Node(row) => (address(row), None, [].as_slice()),
         };
-        iter::once(main).chain(node.map(address)).chain(checks.iter().map(address))
+        iter::once(main)
+            .chain(node.map(address))
+            .chain(checks.iter().map(address))
     }
 
     fn key(&self, layout: Layout) -> Key {
         let is_flat = matches!(self, Piece::Service(_));
-        (self.rows().next().unwrap_or_default(), is_flat, layout == Layout::Pretty)
+        (
+            self.rows().next().unwrap_or_default(),
+            is_flat,
+            layout == Layout::Pretty,
+        )
     }
 
     /// Its bytes within a list, including the comma before it.
@@ -166,7 +182,11 @@ pub fn health(instance: &Instance) -> CheckServiceNode {
     CheckServiceNode {
         node: (&*instance.node).into(),
         service: convert::service(&instance.service),
-        checks: instance.checks.iter().map(|row| convert::check(row)).collect(),
+        checks: instance
+            .checks
+            .iter()
+            .map(|row| convert::check(row))
+            .collect(),
     }
 }
 
@@ -177,10 +197,20 @@ mod tests {
     use super::*;
 
     fn instance(id: &str, output: &str) -> Instance {
-        let check = CheckRow { id: "c".into(), output: output.into(), ..CheckRow::default() };
+        let check = CheckRow {
+            id: "c".into(),
+            output: output.into(),
+            ..CheckRow::default()
+        };
         Instance {
-            node: Arc::new(NodeRow { node: "n".into(), ..NodeRow::default() }),
-            service: Arc::new(ServiceRow { id: id.into(), ..ServiceRow::default() }),
+            node: Arc::new(NodeRow {
+                node: "n".into(),
+                ..NodeRow::default()
+            }),
+            service: Arc::new(ServiceRow {
+                id: id.into(),
+                ..ServiceRow::default()
+            }),
             checks: vec![Arc::new(check)].into(),
         }
     }
@@ -197,7 +227,11 @@ mod tests {
     #[test]
     fn a_joined_list_equals_the_list_encoded_as_a_whole() {
         let fragments = Fragments::default();
-        let all = [instance("a", "line\nbreak <&>"), instance("b", ""), instance("c", "x")];
+        let all = [
+            instance("a", "line\nbreak <&>"),
+            instance("b", ""),
+            instance("c", "x"),
+        ];
         for layout in [Layout::Compact, Layout::Pretty] {
             for list in [&all[..], &all[..1], &[], &all[1..]] {
                 for _ in 0..2 {
@@ -215,9 +249,19 @@ mod tests {
         let kept = |fragments: &Fragments| fragments.0.lock().unwrap().values().count();
         assert_eq!(kept(&fragments), 2);
         list[1].checks = instance("b", "2").checks;
-        assert_eq!(joined(&fragments, &list, Layout::Compact), whole(&list, Layout::Compact));
-        assert_eq!(kept(&fragments), 2, "a changed check replaces the fragment of its instance");
-        let pieces = [Piece::Service(list[0].clone()), Piece::Health(list[0].clone())];
+        assert_eq!(
+            joined(&fragments, &list, Layout::Compact),
+            whole(&list, Layout::Compact)
+        );
+        assert_eq!(
+            kept(&fragments),
+            2,
+            "a changed check replaces the fragment of its instance"
+        );
+        let pieces = [
+            Piece::Service(list[0].clone()),
+            Piece::Health(list[0].clone()),
+        ];
         let [flat, nested] = pieces.map(|piece| piece.key(Layout::Compact));
         assert_ne!(flat, nested);
     }
@@ -228,7 +272,11 @@ mod tests {
         let fragments = Fragments::default();
         let output = "x".repeat(100 << 10);
         for n in 0..400 {
-            joined(&fragments, &[instance(&n.to_string(), &output)], Layout::Compact);
+            joined(
+                &fragments,
+                &[instance(&n.to_string(), &output)],
+                Layout::Compact,
+            );
         }
         let cache = fragments.0.lock().unwrap();
         let bytes: usize = cache.values().map(|f| f.bytes.len()).sum();

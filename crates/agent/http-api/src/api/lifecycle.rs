@@ -82,10 +82,14 @@ impl LongWork {
     /// Like [`Self::run`], for work that is already boxed. Compiled once for each type of result.
     pub(crate) async fn run_boxed<T: Send + 'static>(&self, work: Task<T>) -> Result<T, HttpError> {
         let (done, mut result) = oneshot::channel();
-        let task = self.0.spawn(boxed(async move { drop(done.send(work.await)) }));
+        let task = self
+            .0
+            .spawn(boxed(async move { drop(done.send(work.await)) }));
         let ended = AbortOnDropHandle::new(task).await;
         ended.map_err(|error| HttpError::internal(error.to_string()))?;
-        result.try_recv().map_err(|error| HttpError::internal(error.to_string()))
+        result
+            .try_recv()
+            .map_err(|error| HttpError::internal(error.to_string()))
     }
 }
 
@@ -112,7 +116,9 @@ mod tests {
         let mut open = vec![lifecycle.open_stream(few)];
         open.extend((1..STREAMS_MAX).map(|_| lifecycle.open_stream(many)));
         let ended = |open: &[ClientSlot]| -> Vec<usize> {
-            (0..open.len()).filter(|at| open[*at].ended.is_cancelled()).collect()
+            (0..open.len())
+                .filter(|at| open[*at].ended.is_cancelled())
+                .collect()
         };
         assert!(ended(&open).is_empty());
         open.push(lifecycle.open_stream(new));

@@ -15,8 +15,13 @@ use tribune_metrics::{Counter, CounterFamily, Registry, Sample};
 use crate::api::cached_reads::CACHE;
 
 /// The methods that routes have.
-const METHODS: [Method; 5] =
-    [Method::GET, Method::PUT, Method::POST, Method::DELETE, Method::OPTIONS];
+const METHODS: [Method; 5] = [
+    Method::GET,
+    Method::PUT,
+    Method::POST,
+    Method::DELETE,
+    Method::OPTIONS,
+];
 
 /// See the module.
 #[derive(Debug)]
@@ -59,18 +64,28 @@ impl HttpMetrics {
         HttpMetrics {
             routes: routes.collect(),
             registry: registry.clone(),
-            cache_fetches: registry
-                .counter("cache.fetch_success", vec![("result_not_modified", "false".to_owned())]),
+            cache_fetches: registry.counter(
+                "cache.fetch_success",
+                vec![("result_not_modified", "false".to_owned())],
+            ),
         }
     }
 
     /// Counts an answered request to a route.
     pub fn answered(&self, route: usize, method: &Method, reply: &Reply, took: Duration) {
-        let Some(metrics) = self.routes.get(route) else { return };
+        let Some(metrics) = self.routes.get(route) else {
+            return;
+        };
         let at = METHODS.iter().position(|known| known == method);
         if let Some(cell) = at.and_then(|at| metrics.times.get(at)) {
-            let labels = || vec![("method", method.to_string()), ("path", label(metrics.pattern))];
-            cell.get_or_init(|| self.registry.sample("api.http", labels())).record_time(took);
+            let labels = || {
+                vec![
+                    ("method", method.to_string()),
+                    ("path", label(metrics.pattern)),
+                ]
+            };
+            cell.get_or_init(|| self.registry.sample("api.http", labels()))
+                .record_time(took);
         }
         if let Some([requests, successes, errors]) = &metrics.endpoint {
             requests.incr();
@@ -80,14 +95,21 @@ impl HttpMetrics {
                 errors.incr();
             }
         }
-        if reply.headers.get(CACHE).is_some_and(|value| value == "MISS") {
+        if reply
+            .headers
+            .get(CACHE)
+            .is_some_and(|value| value == "MISS")
+        {
             self.cache_fetches.incr();
         }
     }
 
     /// Counts a request for a service by name. An empty list says that there is none.
     pub fn count_service_read(&self, route: usize, service: &str, reply: &Reply) {
-        let services = self.routes.get(route).and_then(|metrics| metrics.services.as_ref());
+        let services = self
+            .routes
+            .get(route)
+            .and_then(|metrics| metrics.services.as_ref());
         if let Some([requests, not_found]) = services
             && reply.status == StatusCode::OK
         {
@@ -100,14 +122,20 @@ impl HttpMetrics {
 
     /// True if requests to this route name a service.
     pub fn names_service(&self, route: usize) -> bool {
-        self.routes.get(route).is_some_and(|metrics| metrics.services.is_some())
+        self.routes
+            .get(route)
+            .is_some_and(|metrics| metrics.services.is_some())
     }
 }
 
 /// `/v1/kv/` as `v1.kv._`: a placeholder stands for what follows.
 fn label(pattern: &str) -> String {
     let path = pattern.trim_start_matches('/').replace('/', ".");
-    if path.ends_with('.') { format!("{path}_") } else { path }
+    if path.ends_with('.') {
+        format!("{path}_")
+    } else {
+        path
+    }
 }
 
 /// A pattern, and the names of its requests, successes and errors.
@@ -138,10 +166,22 @@ pub const ENDPOINTS: [(&str, [&str; 3]); 8] = [
 
 /// The routes with two counters for each service: queries, and queries that found no instance.
 pub const SERVICES: [(&str, [&str; 2]); 4] = [
-    ("/v1/catalog/service/", ["catalog.service.query", "catalog.service.not-found"]),
-    ("/v1/catalog/connect/", ["catalog.connect.query", "catalog.connect.not-found"]),
-    ("/v1/health/service/", ["health.service.query", "health.service.not-found"]),
-    ("/v1/health/connect/", ["health.connect.query", "health.connect.not-found"]),
+    (
+        "/v1/catalog/service/",
+        ["catalog.service.query", "catalog.service.not-found"],
+    ),
+    (
+        "/v1/catalog/connect/",
+        ["catalog.connect.query", "catalog.connect.not-found"],
+    ),
+    (
+        "/v1/health/service/",
+        ["health.service.query", "health.service.not-found"],
+    ),
+    (
+        "/v1/health/connect/",
+        ["health.connect.query", "health.connect.not-found"],
+    ),
 ];
 
 #[cfg(test)]

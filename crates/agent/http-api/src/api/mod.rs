@@ -95,7 +95,13 @@ impl Api {
         config: Arc<RuntimeConfig>,
         cluster: Arc<dyn Cluster>,
         local: Option<Local>,
-        AgentParts { membership, security, monitoring, lifecycle, long_work }: AgentParts,
+        AgentParts {
+            membership,
+            security,
+            monitoring,
+            lifecycle,
+            long_work,
+        }: AgentParts,
     ) -> Self {
         let path = |route: &'static Route| match route.pattern {
             UI_PATTERN => config.ui.content_path.as_str(),
@@ -116,7 +122,12 @@ impl Api {
             monitoring,
             lifecycle,
             long_work,
-            router: Arc::new(Router { routes, mux, requests, lingering: TaskTracker::new() }),
+            router: Arc::new(Router {
+                routes,
+                mux,
+                requests,
+                lingering: TaskTracker::new(),
+            }),
             reports: Arc::default(),
             budgets: Budgets::new(),
             caches: Arc::default(),
@@ -127,7 +138,11 @@ impl Api {
     /// The same with another configuration.
     #[must_use]
     pub fn with_config(&self, config: Arc<RuntimeConfig>) -> Self {
-        Api { response_headers: response_headers(&config), config, ..self.clone() }
+        Api {
+            response_headers: response_headers(&config),
+            config,
+            ..self.clone()
+        }
     }
 
     /// The same for another datacenter; none if there is no such datacenter.
@@ -142,7 +157,9 @@ impl Api {
     }
 
     async fn find_datacenter(&self, name: &str) -> Result<Option<Api>, HttpError> {
-        let Some(federation) = &self.membership.federation else { return Ok(None) };
+        let Some(federation) = &self.membership.federation else {
+            return Ok(None);
+        };
         let cluster = match federation.cluster(name).await {
             Err(ClusterError::NoPathToDatacenter) => return Ok(None),
             Err(error) => {
@@ -158,7 +175,10 @@ impl Api {
         config.node.datacenter = name.to_lowercase();
         // Its servers say what a caller may do, whatever this agent's own setting is.
         config.security.acl_enabled = true;
-        let membership = Membership { is_remote: true, ..self.membership.clone() };
+        let membership = Membership {
+            is_remote: true,
+            ..self.membership.clone()
+        };
         Ok(Some(Api {
             config: config.into(),
             cluster,
@@ -172,7 +192,13 @@ impl Api {
 
     /// The handle for the certificates and the proxies of this agent's services.
     pub fn mesh(&self) -> MeshControl {
-        let RuntimeConfig { node, security, dns, role, .. } = &*self.config;
+        let RuntimeConfig {
+            node,
+            security,
+            dns,
+            role,
+            ..
+        } = &*self.config;
         let settings = MeshSettings {
             is_enabled: security.connect_enabled,
             denies_by_default: security.default_intention_policy == "deny"
@@ -194,9 +220,13 @@ impl Api {
             federation: self.membership.federation.clone(),
             local: self.local.clone(),
             settings: settings.into(),
-            own_token: Arc::new(
-                move || if is_server { Caller::Server } else { access.agent_token() },
-            ),
+            own_token: Arc::new(move || {
+                if is_server {
+                    Caller::Server
+                } else {
+                    access.agent_token()
+                }
+            }),
             ending: self.lifecycle.ending.clone(),
             memory: self.caches.mesh.clone(),
         }
@@ -221,7 +251,10 @@ impl Api {
         typed: TypedQuery<T, impl Into<Query>>,
         options: &Options,
     ) -> Result<Rows<T>, HttpError> {
-        Ok(Rows::of(self.ask(typed.query.into(), options).await?, typed.rows)?)
+        Ok(Rows::of(
+            self.ask(typed.query.into(), options).await?,
+            typed.rows,
+        )?)
     }
 
     pub fn ask(
@@ -233,8 +266,11 @@ impl Api {
             let Some(most) = options.stale_max else {
                 return self.checked(self.cluster.ask(query, options.read.clone()).await?);
             };
-            let answer =
-                self.checked(self.cluster.ask(query.clone(), options.read.clone()).await?)?;
+            let answer = self.checked(
+                self.cluster
+                    .ask(query.clone(), options.read.clone())
+                    .await?,
+            )?;
             let contact = answer.contact().unwrap_or_else(|| self.cluster.contact());
             let age_ms = u128::from(contact.last_contact_ms);
             if age_ms <= most.as_millis() {
@@ -277,25 +313,46 @@ impl Api {
             return work.await;
         };
         let reply = self.long_work.run(work).await??;
-        Ok(Reply { reservation: Some(reservation), ..reply })
+        Ok(Reply {
+            reservation: Some(reservation),
+            ..reply
+        })
     }
 
     /// The headers of an answer.
     pub fn meta(&self, shared: &SharedAnswer, options: &Options) -> Meta {
         let answer = shared.answer();
         // A client that waited must get an index above the one it waited for.
-        let is_past = options.read.wait.is_none_or(|wait| answer.index_without_wait > wait.index);
-        let index = if is_past { answer.index_without_wait } else { answer.index };
+        let is_past = options
+            .read
+            .wait
+            .is_none_or(|wait| answer.index_without_wait > wait.index);
+        let index = if is_past {
+            answer.index_without_wait
+        } else {
+            answer.index
+        };
         // On a client agent, each answer says how old it is.
         let contact = shared.contact().unwrap_or_else(|| self.cluster.contact());
         let is_old = options.read.is_cached && !contact.known_leader;
-        let consistency = if is_old { Consistency::Stale } else { options.read.consistency };
-        Meta { is_filtered: answer.is_filtered, ..Meta::new(index.0, contact, consistency) }
+        let consistency = if is_old {
+            Consistency::Stale
+        } else {
+            options.read.consistency
+        };
+        Meta {
+            is_filtered: answer.is_filtered,
+            ..Meta::new(index.0, contact, consistency)
+        }
     }
 
     /// The JSON layout that the parameters select.
     pub fn layout(&self, params: &Params) -> Layout {
-        if self.config.dev || params.has("pretty") { Layout::Pretty } else { Layout::Compact }
+        if self.config.dev || params.has("pretty") {
+            Layout::Pretty
+        } else {
+            Layout::Compact
+        }
     }
 
     /// If there is no leader, the error goes on with the cause and the way out.
@@ -340,7 +397,10 @@ impl Api {
 fn response_headers(config: &RuntimeConfig) -> Vec<(HeaderName, HeaderValue)> {
     let headers = config.http.response_headers.iter();
     let translates = HeaderName::from_static("x-consul-translate-addresses");
-    let translates = config.node.uses_wan_addresses.then(|| (translates, crate::meta::flag(true)));
+    let translates = config
+        .node
+        .uses_wan_addresses
+        .then(|| (translates, crate::meta::flag(true)));
     let parsed = |(name, value): (&String, &String)| name.parse().ok().zip(value.parse().ok());
     headers.filter_map(parsed).chain(translates).collect()
 }

@@ -41,12 +41,22 @@ pub struct Membership {
 
 impl Membership {
     pub fn new(node_id: String, lan: Arc<LanPool>, wan: Arc<WanPool>) -> Membership {
-        Membership { node_id, lan, wan, federation: None, is_remote: false }
+        Membership {
+            node_id,
+            lan,
+            wan,
+            federation: None,
+            is_remote: false,
+        }
     }
 
     /// The agents of the datacenter that a handler serves, as far as this one knows them.
     pub fn agents(&self) -> Vec<Member> {
-        if self.is_remote { Vec::new() } else { self.lan.members() }
+        if self.is_remote {
+            Vec::new()
+        } else {
+            self.lan.members()
+        }
     }
 
     /// This agent's datacenter first, and then the nearest; none without the WAN pool.

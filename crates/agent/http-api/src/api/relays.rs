@@ -17,6 +17,10 @@ pub struct Relays {
 impl Default for Relays {
     fn default() -> Relays {
         let (reads, writes) = (Semaphore::new(RUNNING_MAX), Semaphore::new(RUNNING_MAX));
-        Relays { has_request: Notify::new(), reads, writes }
+        Relays {
+            has_request: Notify::new(),
+            reads,
+            writes,
+        }
     }
 }

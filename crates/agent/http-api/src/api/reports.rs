@@ -55,12 +55,17 @@ impl Reports {
 
     /// Lists a block that has not run yet. After a reload, the last status stays until it has.
     pub fn add_block(&self, status: &SyncStatus) {
-        self.state().blocks.entry(status.name.clone()).or_insert_with(|| status.clone());
+        self.state()
+            .blocks
+            .entry(status.name.clone())
+            .or_insert_with(|| status.clone());
         self.changed.notify_one();
     }
 
     pub fn set_block(&self, status: &SyncStatus) {
-        self.state().blocks.insert(status.name.clone(), status.clone());
+        self.state()
+            .blocks
+            .insert(status.name.clone(), status.clone());
         self.changed.notify_one();
     }
 
@@ -94,7 +99,14 @@ impl Reports {
         if std::mem::replace(&mut state.listeners_bytes, bytes) == 0 {
             self.changed.notify_one();
         }
-        Some(state.listeners.entry(listener).or_insert((Listening::default(), now)).0.clone())
+        Some(
+            state
+                .listeners
+                .entry(listener)
+                .or_insert((Listening::default(), now))
+                .0
+                .clone(),
+        )
     }
 
     /// The report now. What has ended leaves it.
@@ -107,7 +119,10 @@ impl Reports {
             }
             now < *seen_at + LISTENER_PAUSE_MAX
         });
-        let keys = state.listeners.keys().map(|listener| listener.key.as_bytes().len());
+        let keys = state
+            .listeners
+            .keys()
+            .map(|listener| listener.key.as_bytes().len());
         state.listeners_bytes = keys.map(|bytes| LISTENER_BYTES + bytes).sum();
         let programs = state.programs.values().map(|(status, _)| status);
         let listeners = state.listeners.keys().map(|listener| Listener {
@@ -118,6 +133,10 @@ impl Reports {
             feed: listener.feed,
         });
         let syncs = state.blocks.values().chain(programs).cloned().collect();
-        NodeReport { node: node.into(), syncs, listeners: listeners.collect() }
+        NodeReport {
+            node: node.into(),
+            syncs,
+            listeners: listeners.collect(),
+        }
     }
 }

@@ -40,10 +40,21 @@ impl SharedLists {
         let is_recent = |(at, _): &(Instant, _)| at.elapsed() < KEPT_TIME;
         slots.retain(|_, slot| {
             Arc::strong_count(slot) > 1
-                || slot.try_lock().is_ok_and(|answer| answer.as_ref().is_some_and(is_recent))
+                || slot
+                    .try_lock()
+                    .is_ok_and(|answer| answer.as_ref().is_some_and(is_recent))
         });
-        let Read { caller, consistency, datacenter, .. } = &options.read;
-        let key = (query.clone(), caller.clone(), *consistency == Consistency::Stale);
+        let Read {
+            caller,
+            consistency,
+            datacenter,
+            ..
+        } = &options.read;
+        let key = (
+            query.clone(),
+            caller.clone(),
+            *consistency == Consistency::Stale,
+        );
         let has_room = slots.len() < SHARED_MAX || slots.contains_key(&key);
         if options.cached && datacenter.is_none() && has_room {
             slots.entry(key).or_default().clone()
@@ -65,6 +76,9 @@ impl Overview {
 
 impl Default for Overview {
     fn default() -> Overview {
-        Overview(Mutex::new((Instant::now(), wire::CatalogOverview::default())))
+        Overview(Mutex::new((
+            Instant::now(),
+            wire::CatalogOverview::default(),
+        )))
     }
 }

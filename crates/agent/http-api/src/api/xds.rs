@@ -18,22 +18,37 @@ impl XdsClients {
     }
 
     pub fn status(&self) -> Vec<XdsClient> {
-        lock(&self.0).iter().filter_map(Weak::upgrade).map(|client| lock(&client).clone()).collect()
+        lock(&self.0)
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|client| lock(&client).clone())
+            .collect()
     }
 
     pub fn has_proxy(&self) -> bool {
-        lock(&self.0).iter().filter_map(Weak::upgrade).any(|client| lock(&client).is_proxy)
+        lock(&self.0)
+            .iter()
+            .filter_map(Weak::upgrade)
+            .any(|client| lock(&client).is_proxy)
     }
 
     pub(super) fn register(&self, registry: &Registry) {
         let clients = self.clone();
         registry.compute(move |gauges| {
             let all = clients.status();
-            let rejecting = all.iter().filter(|client| !client.rejections.is_empty()).count();
-            for (name, count) in
-                [("xds.server.streams", all.len()), ("xds.server.rejecting", rejecting)]
-            {
-                gauges.push(ComputedGauge { name, labels: Vec::new(), value: count_as_f64(count) });
+            let rejecting = all
+                .iter()
+                .filter(|client| !client.rejections.is_empty())
+                .count();
+            for (name, count) in [
+                ("xds.server.streams", all.len()),
+                ("xds.server.rejecting", rejecting),
+            ] {
+                gauges.push(ComputedGauge {
+                    name,
+                    labels: Vec::new(),
+                    value: count_as_f64(count),
+                });
             }
         });
     }

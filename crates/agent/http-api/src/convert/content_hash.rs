@@ -41,8 +41,11 @@ const GO_NAMES: [(&str, &str); 19] = [
     ("AiAgentInterceptor", "AgentAIAgentInterceptor"),
 ];
 /// The fields that the hash ignores.
-const IGNORED: [(&str, &str); 3] =
-    [("AgentService", "Datacenter"), ("AgentService", "Locality"), ("ServiceConnect", "PeerMeta")];
+const IGNORED: [(&str, &str); 3] = [
+    ("AgentService", "Datacenter"),
+    ("AgentService", "Locality"),
+    ("ServiceConnect", "PeerMeta"),
+];
 
 fn hash(schema: &Schema, holds: &Type, value: &Value) -> u64 {
     match holds {
@@ -60,14 +63,20 @@ fn hash(schema: &Schema, holds: &Type, value: &Value) -> u64 {
 
 /// The name of an object, then its fields in any order.
 fn object(schema: &Schema, name: &str, value: &Value) -> u64 {
-    let go_name =
-        GO_NAMES.iter().find(|(rust_name, _)| *rust_name == name).map_or(name, |(_, go)| *go);
+    let go_name = GO_NAMES
+        .iter()
+        .find(|(rust_name, _)| *rust_name == name)
+        .map_or(name, |(_, go)| *go);
     let fields = schema.fields(name).iter().filter_map(|field| {
-        let field_name =
-            field.names.first().filter(|field_name| !IGNORED.contains(&(name, field_name)))?;
+        let field_name = field
+            .names
+            .first()
+            .filter(|field_name| !IGNORED.contains(&(name, field_name)))?;
         // The hash field is empty while the rest is hashed.
-        let value =
-            value.get(field_name).filter(|_| *field_name != "ContentHash").unwrap_or(&Value::Null);
+        let value = value
+            .get(field_name)
+            .filter(|_| *field_name != "ContentHash")
+            .unwrap_or(&Value::Null);
         Some(ordered(text(field_name), hash(schema, &field.holds, value)))
     });
     fields.fold(text(go_name), |hash, field| hash ^ field)
@@ -114,7 +123,9 @@ fn nothing() -> u64 {
 /// FNV-1 of 64 bits.
 fn fnv(bytes: &[u8]) -> u64 {
     let start = 0xcbf2_9ce4_8422_2325_u64;
-    bytes.iter().fold(start, |hash, byte| hash.wrapping_mul(0x0100_0000_01b3) ^ u64::from(*byte))
+    bytes.iter().fold(start, |hash, byte| {
+        hash.wrapping_mul(0x0100_0000_01b3) ^ u64::from(*byte)
+    })
 }
 
 #[cfg(test)]
@@ -148,7 +159,10 @@ mod tests {
         let service = AgentService::default();
         let elsewhere = AgentService {
             datacenter: "dc2".into(),
-            locality: Some(Locality { region: "r".into(), zone: "z".into() }),
+            locality: Some(Locality {
+                region: "r".into(),
+                zone: "z".into(),
+            }),
             content_hash: "x".into(),
             ..AgentService::default()
         };

@@ -103,8 +103,18 @@ mod tests {
 
     #[test]
     fn a_row_has_the_json_of_the_api_type() {
-        let lock = Lock { session: Some(SessionId(uuid::Uuid::nil())), lock_index: 4 };
-        let locked = KvRow::new(Tenancy::default(), "café".as_bytes(), b"1", 7, lock, Index(3));
+        let lock = Lock {
+            session: Some(SessionId(uuid::Uuid::nil())),
+            lock_index: 4,
+        };
+        let locked = KvRow::new(
+            Tenancy::default(),
+            "café".as_bytes(),
+            b"1",
+            7,
+            lock,
+            Index(3),
+        );
         let rows = [row(b"a<\xff", b""), locked].map(Arc::new);
         let pairs = rows.each_ref().map(|row| pair(row));
         assert_eq!(rows_json(&rows).unwrap(), to_json(&pairs, Layout::Compact));

@@ -88,9 +88,16 @@ pub fn ca_root(row: &PublicCaRoot) -> wire_connect::CaRoot {
 /// The type of a registered check without a type: the protocol of its definition, if it is
 /// complete.
 pub fn kind_of(definition: &HealthCheckDefinition) -> &'static str {
-    let named = [(&definition.http, "http"), (&definition.tcp, "tcp"), (&definition.udp, "udp")];
+    let named = [
+        (&definition.http, "http"),
+        (&definition.tcp, "tcp"),
+        (&definition.udp, "udp"),
+    ];
     let runs = definition.interval > GoDuration::ZERO;
-    named.iter().find(|(target, _)| runs && !target.is_empty()).map_or("", |(_, kind)| kind)
+    named
+        .iter()
+        .find(|(target, _)| runs && !target.is_empty())
+        .map_or("", |(_, kind)| kind)
 }
 
 /// `k:v` parameters as a map; without a colon the value is empty.
@@ -98,7 +105,9 @@ pub fn kind_of(definition: &HealthCheckDefinition) -> &'static str {
 /// Source: Consul 2.1 documentation, "Catalog HTTP API", `node-meta`.
 pub fn node_meta<'a>(pairs: impl Iterator<Item = &'a str>) -> TextMap {
     let pairs = pairs.map(|pair| pair.split_once(':').unwrap_or((pair, "")));
-    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map()
+    pairs
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect_map()
 }
 
 #[cfg(test)]
@@ -107,9 +116,12 @@ mod tests {
 
     #[test]
     fn a_complete_definition_determines_the_type_of_a_check() {
-        for (http, tcp, seconds, expected) in
-            [("u", "", 10, "http"), ("", "a:1", 10, "tcp"), ("", "a:1", 0, ""), ("", "", 5, "")]
-        {
+        for (http, tcp, seconds, expected) in [
+            ("u", "", 10, "http"),
+            ("", "a:1", 10, "tcp"),
+            ("", "a:1", 0, ""),
+            ("", "", 5, ""),
+        ] {
             let definition = HealthCheckDefinition {
                 http: http.into(),
                 tcp: tcp.into(),
@@ -130,7 +142,10 @@ mod tests {
     #[test]
     fn node_meta_without_a_colon_has_an_empty_value() {
         let found = node_meta(["rack:a:b", "x"].into_iter());
-        let expected = [("rack".to_owned(), "a:b".to_owned()), ("x".to_owned(), String::new())];
+        let expected = [
+            ("rack".to_owned(), "a:b".to_owned()),
+            ("x".to_owned(), String::new()),
+        ];
         assert_eq!(found, TextMap::from(expected));
     }
 }

@@ -60,37 +60,62 @@ pub(super) async fn read(
 ) -> Result<Reply, HttpError> {
     let shape = shape(route).filter(|_| call.method == Method::GET);
     let shape = shape.ok_or(HttpError::bad(OTHER_ROUTE))?;
-    let (wait, layout) = (Options::parse(&call, &api.config)?.read.wait, api.layout(&call.params));
-    ["dc", "datacenter", "index", "pretty"].into_iter().for_each(|name| call.params.remove(name));
+    let (wait, layout) = (
+        Options::parse(&call, &api.config)?.read.wait,
+        api.layout(&call.params),
+    );
+    ["dc", "datacenter", "index", "pretty"]
+        .into_iter()
+        .for_each(|name| call.params.remove(name));
     let until = Instant::now() + wait.map_or(Duration::ZERO, |wait| wait.max);
-    let request = Request { home: api.clone(), route, action, call };
+    let request = Request {
+        home: api.clone(),
+        route,
+        action,
+        call,
+    };
     let sum = |all: &[(String, Result<Reply, _>)]| {
-        all.iter().filter_map(|(_, reply)| index(reply)).fold(0, u64::saturating_add)
+        all.iter()
+            .filter_map(|(_, reply)| index(reply))
+            .fold(0, u64::saturating_add)
     };
     let mut replies = request.ask_all().await;
     while wait.is_some_and(|wait| wait.index.0 == sum(&replies)) {
-        let changes =
-            replies.iter().map(|(name, reply)| Box::pin(request.change(name, index(reply))));
+        let changes = replies
+            .iter()
+            .map(|(name, reply)| Box::pin(request.change(name, index(reply))));
         let changed = timeout_at(until, select_all(Vec::from_iter(changes)));
-        if !matches!(api.lifecycle.ending.run_until_cancelled(changed).await, Some(Ok(_))) {
+        if !matches!(
+            api.lifecycle.ending.run_until_cancelled(changed).await,
+            Some(Ok(_))
+        ) {
             break;
         }
         replies = request.ask_all().await;
     }
-    let mut meta = Meta { index: sum(&replies), known_leader: true, ..Meta::default() };
+    let mut meta = Meta {
+        index: sum(&replies),
+        known_leader: true,
+        ..Meta::default()
+    };
     let is_answered = replies.iter().any(|(_, reply)| index(reply).is_some());
     let (mut bodies, mut missing) = (Vec::new(), Vec::new());
     for (name, reply) in replies {
         match reply {
             Ok(reply) if reply.status == StatusCode::OK => {
-                let age =
-                    reply.headers.get(LAST_CONTACT).and_then(|it| it.to_str().ok()?.parse().ok());
+                let age = reply
+                    .headers
+                    .get(LAST_CONTACT)
+                    .and_then(|it| it.to_str().ok()?.parse().ok());
                 meta.last_contact_ms = meta.last_contact_ms.max(age.unwrap_or(0));
                 meta.is_filtered |= reply.headers.contains_key(FILTERED);
                 // Cached responses of Consul always say that there is no leader.
                 let is_cached = request.call.params.has("cached");
-                meta.known_leader &=
-                    is_cached || reply.headers.get(KNOWN_LEADER).is_some_and(|it| it == "true");
+                meta.known_leader &= is_cached
+                    || reply
+                        .headers
+                        .get(KNOWN_LEADER)
+                        .is_some_and(|it| it == "true");
                 bodies.push((name, reply.body));
             }
             reply if !is_answered => return reply,
@@ -105,7 +130,10 @@ pub(super) async fn read(
     let reply = meta.put(api.make_answer(&request.call.transfer, bytes, work).await?);
     Ok(match missing.is_empty() {
         true => reply,
-        false => reply.with_text(HeaderName::from_static(UNANSWERED_HEADER), &missing.join(",")),
+        false => reply.with_text(
+            HeaderName::from_static(UNANSWERED_HEADER),
+            &missing.join(","),
+        ),
     })
 }
 
@@ -114,7 +142,10 @@ impl Request {
     async fn ask_all(&self) -> Vec<(String, Result<Reply, HttpError>)> {
         let ask = |name: String| async move {
             let reply = timeout(ALL_WAIT_MAX, self.ask(&name, None)).await;
-            (name, reply.unwrap_or_else(|_| Err(ClusterError::NoLeader.into())))
+            (
+                name,
+                reply.unwrap_or_else(|_| Err(ClusterError::NoLeader.into())),
+            )
         };
         join_all(self.home.datacenter_names().await.into_iter().map(ask)).await
     }
@@ -133,11 +164,24 @@ impl Request {
     async fn ask(&self, name: &str, index: Option<u64>) -> Result<Reply, HttpError> {
         let api = match name == self.home.config.node.datacenter {
             true => self.home.clone(),
-            false => {
-                self.home.in_datacenter(name).await?.ok_or(ClusterError::NoPathToDatacenter)?.into()
-            }
+            false => self
+                .home
+                .in_datacenter(name)
+                .await?
+                .ok_or(ClusterError::NoPathToDatacenter)?
+                .into(),
         };
-        let Call { method, rest, query, params, headers, caller, notes, transfer, .. } = &self.call;
+        let Call {
+            method,
+            rest,
+            query,
+            params,
+            headers,
+            caller,
+            notes,
+            transfer,
+            ..
+        } = &self.call;
         let mut call = Call {
             method: method.clone(),
             rest: rest.clone(),
@@ -168,7 +212,10 @@ fn shape(route: &Route) -> Option<Shape> {
 
 /// None for an error.
 fn index(reply: &Result<Reply, HttpError>) -> Option<u64> {
-    let reply = reply.as_ref().ok().filter(|reply| reply.status == StatusCode::OK)?;
+    let reply = reply
+        .as_ref()
+        .ok()
+        .filter(|reply| reply.status == StatusCode::OK)?;
     reply.headers.get(INDEX)?.to_str().ok()?.parse().ok()
 }
 
@@ -194,14 +241,19 @@ fn merge(shape: Shape, bodies: &[(String, Bytes)], layout: Layout) -> serde_json
         };
         for row in serde_json::from_slice::<Option<Vec<&RawValue>>>(body)?.unwrap_or_default() {
             let separator = if list.len() > 1 { "," } else { "" };
-            list.extend([separator, &start, row.get().strip_prefix('{').unwrap_or("}")]);
+            list.extend([
+                separator,
+                &start,
+                row.get().strip_prefix('{').unwrap_or("}"),
+            ]);
         }
     }
     list.push(']');
     Ok(match layout {
         Layout::Compact => Reply::encoded(list.into()),
-        Layout::Pretty => {
-            Reply::json(&serde_json::from_slice::<serde_json::Value>(list.as_bytes())?, layout)
-        }
+        Layout::Pretty => Reply::json(
+            &serde_json::from_slice::<serde_json::Value>(list.as_bytes())?,
+            layout,
+        ),
     })
 }

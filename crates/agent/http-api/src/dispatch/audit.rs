@@ -55,8 +55,11 @@ const SECRET_READS: [&str; 5] = [
     "/v1/agent/connect/updates",
 ];
 /// Proxies send these all the time, and they change no data. They count as reads.
-const OF_PROXIES: [&str; 3] =
-    ["/v1/agent/connect/authorize", "/v1/agent/connect/report", "/v1/discovery-chain/"];
+const OF_PROXIES: [&str; 3] = [
+    "/v1/agent/connect/authorize",
+    "/v1/agent/connect/report",
+    "/v1/discovery-chain/",
+];
 
 /// A request under way. Dropping it writes its line, if it needs one.
 pub struct AuditedRequest {
@@ -98,7 +101,9 @@ impl AuditedRequest {
         };
         let rest = cut(&String::from_utf8_lossy(&rest));
         let given = |name: &str| {
-            call.params.has(name).then(|| (name.to_owned(), cut(call.params.public(name)).into()))
+            call.params
+                .has(name)
+                .then(|| (name.to_owned(), cut(call.params.public(name)).into()))
         };
         let mut request = AuditedRequest {
             api: api.clone(),
@@ -182,7 +187,10 @@ impl AuditedRequest {
 
     async fn find_accessor(&mut self) {
         let rights = timeout(LOOKUP_TIME_MAX, access::rights(&self.api, &self.caller)).await;
-        let accessor = rights.ok().and_then(Result::ok).map(|rights| rights.accessor().to_owned());
+        let accessor = rights
+            .ok()
+            .and_then(Result::ok)
+            .map(|rights| rights.accessor().to_owned());
         self.accessor = accessor.filter(|accessor| !accessor.is_empty());
     }
 }
@@ -218,7 +226,12 @@ pub async fn audit_xds(
         verdict: None,
     };
     request.find_accessor().await;
-    request.end(started.map_or_else(HttpError::status, |_| StatusCode::OK), b"").await;
+    request
+        .end(
+            started.map_or_else(HttpError::status, |_| StatusCode::OK),
+            b"",
+        )
+        .await;
     Ok(())
 }
 
@@ -285,6 +298,8 @@ impl AuditLine<'_> {
             "status": self.verdict.map(|(_, status)| status.as_u16()),
             "index": self.index,
         });
-        api.security.audit.add(&visible::json(&format!("{line}\n")).as_bytes().into());
+        api.security
+            .audit
+            .add(&visible::json(&format!("{line}\n")).as_bytes().into());
     }
 }

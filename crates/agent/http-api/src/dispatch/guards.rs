@@ -80,7 +80,11 @@ fn is_blocked(api: &Api, route: &Route, path: &str, call: &Call) -> bool {
         return false;
     }
     let path = decode_percent(path.as_bytes()).unwrap_or_default();
-    let rest = if call.rest.is_empty() { call.params.get("name").as_bytes() } else { &call.rest };
+    let rest = if call.rest.is_empty() {
+        call.params.get("name").as_bytes()
+    } else {
+        &call.rest
+    };
     let rest = String::from_utf8_lossy(&clean(rest)).into_owned();
     let understood = format!("{}{}", route.pattern, rest.trim_start_matches('/'));
     let names =

@@ -86,12 +86,20 @@ fn find_route(
         }
         Matched::Redirect(to) => {
             let is_ui = to == api.config.ui.content_path;
-            let to = if is_ui { crate::ui::public_path(&api.config, call) } else { to };
+            let to = if is_ui {
+                crate::ui::public_path(&api.config, call)
+            } else {
+                to
+            };
             return Err(redirect(StatusCode::TEMPORARY_REDIRECT, &to, call).into());
         }
         Matched::Unknown => crate::ui::below_root(&api.config, &decoded).and_then(|rest| {
             call.rest = rest.to_vec();
-            api.router.routes.iter().enumerate().find(|(_, route)| route.pattern == UI_PATTERN)
+            api.router
+                .routes
+                .iter()
+                .enumerate()
+                .find(|(_, route)| route.pattern == UI_PATTERN)
         }),
     };
     match found {
@@ -99,7 +107,11 @@ fn find_route(
         Some(found) => return Ok(found),
         None => {}
     }
-    Err(Box::new(if path == "/" { ui_redirect(api, call) } else { unknown_path(&decoded) }))
+    Err(Box::new(if path == "/" {
+        ui_redirect(api, call)
+    } else {
+        unknown_path(&decoded)
+    }))
 }
 
 async fn answer_audited(
@@ -140,9 +152,14 @@ fn answer_route<'a>(
         };
         if route.pattern.starts_with("/v1/") {
             let settings = &api.security.access.resolver.settings;
-            let policy =
-                if settings.is_enabled && settings.denies_by_default { "deny" } else { "allow" };
-            reply.headers.insert(DEFAULT_POLICY, HeaderValue::from_static(policy));
+            let policy = if settings.is_enabled && settings.denies_by_default {
+                "deny"
+            } else {
+                "allow"
+            };
+            reply
+                .headers
+                .insert(DEFAULT_POLICY, HeaderValue::from_static(policy));
         }
         let took = began.elapsed();
         let status = reply.status.as_u16();
@@ -220,10 +237,13 @@ async fn run_remote(
 fn apply_discovery_max_stale(api: &Api, route: &Route, call: &mut Call) {
     let stale_max = api.config.limits.discovery_stale_max;
     let discovery = ["/v1/catalog", "/v1/health"];
-    let is_discovery = discovery.iter().any(|prefix| route.pattern.starts_with(prefix));
+    let is_discovery = discovery
+        .iter()
+        .any(|prefix| route.pattern.starts_with(prefix));
     let chose = ["stale", "consistent", "leader", "max_stale"];
     if !stale_max.is_zero() && is_discovery && !chose.iter().any(|name| call.params.has(name)) {
-        call.params.push("max_stale", format!("{}ms", stale_max.as_millis().max(1)));
+        call.params
+            .push("max_stale", format!("{}ms", stale_max.as_millis().max(1)));
     }
 }
 

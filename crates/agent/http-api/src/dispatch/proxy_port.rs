@@ -47,7 +47,9 @@ impl Service for ProxyRoutes {
         request: Request<Incoming>,
     ) -> Result<Response<ReplyBody>, HangUp> {
         let params = Params::parse(request.uri().query().unwrap_or_default());
-        let is_of_proxy = params.names().all(|name| ["id", "format", "running"].contains(&name));
+        let is_of_proxy = params
+            .names()
+            .all(|name| ["id", "format", "running"].contains(&name));
         if PATHS.contains(&request.uri().path()) && is_of_proxy {
             return self.0.api().serve(transfer, request).await;
         }

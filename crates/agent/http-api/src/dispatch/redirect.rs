@@ -13,7 +13,11 @@ use crate::Call;
 /// Source: transcripts/kv/errors.txt, transcripts/status/paths.txt.
 pub(crate) fn redirect(status: StatusCode, to: &str, call: &Call) -> Reply {
     let query = &call.query;
-    let location = if query.is_empty() { to.to_owned() } else { format!("{to}?{query}") };
+    let location = if query.is_empty() {
+        to.to_owned()
+    } else {
+        format!("{to}?{query}")
+    };
     let mut reply = Reply::status(status).with_text(LOCATION, &location);
     if call.method == Method::GET {
         let reason = status.canonical_reason().unwrap_or_default();

@@ -54,7 +54,12 @@ fn respond(
     let is_plain_read = head.method == Method::GET && body.is_end_stream() && !may_block;
     let incoming = (!body.is_end_stream()).then(|| {
         let awaits_continue = head.headers.contains_key(EXPECT);
-        IncomingBody::new(body, awaits_continue, api.budgets.bodies.clone(), transfer.clone())
+        IncomingBody::new(
+            body,
+            awaits_continue,
+            api.budgets.bodies.clone(),
+            transfer.clone(),
+        )
     });
     let path = head.uri.path().to_owned();
     let query = head.uri.query().unwrap_or_default();
@@ -68,7 +73,9 @@ fn respond(
         caller: crate::access::caller(&params, &head.headers),
         params,
         headers: headers_read(&head.headers),
-        body: incoming.clone().map_or(RequestBody::Whole(Bytes::new()), RequestBody::Incoming),
+        body: incoming
+            .clone()
+            .map_or(RequestBody::Whole(Bytes::new()), RequestBody::Incoming),
         transfer: transfer.clone(),
     };
     async move {
@@ -97,7 +104,9 @@ fn respond(
         if let Some(incoming) = incoming
             && !incoming.is_at_end(&api.router.lingering).await
         {
-            reply.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            reply
+                .headers
+                .insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if is_plain_read {
             rounds::before_write().await;

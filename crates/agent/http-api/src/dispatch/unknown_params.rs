@@ -66,8 +66,10 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     if is_read {
         return Ok(());
     }
-    let route =
-        pattern.strip_prefix("/v1/dry-run").or(pattern.strip_prefix("/v1")).unwrap_or_default();
+    let route = pattern
+        .strip_prefix("/v1/dry-run")
+        .or(pattern.strip_prefix("/v1"))
+        .unwrap_or_default();
     refuse_other_intent(route, params)?;
     if is_own {
         refuse_unclear_switch(params)?;
@@ -91,7 +93,15 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
         ("/operator/promote/", _) => &["force"],
         _ => return Ok(()),
     };
-    refuse_unknown(call, known, if route == "/kv/" { &IGNORED_BY_DELETE } else { &[] })
+    refuse_unknown(
+        call,
+        known,
+        if route == "/kv/" {
+            &IGNORED_BY_DELETE
+        } else {
+            &[]
+        },
+    )
 }
 
 fn remove_off(params: &mut Params, is_read: bool) {
@@ -110,9 +120,13 @@ fn refuse_unclear_switch(params: &Params) -> Result<(), HttpError> {
             .iter()
             .any(|on| params.get(name).eq_ignore_ascii_case(on))
     };
-    match ["recurse", "all", "force"].into_iter().find(|name| params.is_on(name) && !is_true(*name))
+    match ["recurse", "all", "force"]
+        .into_iter()
+        .find(|name| params.is_on(name) && !is_true(*name))
     {
-        Some(name) => Err(HttpError::bad(format!("the parameter {name:?} must be true or false"))),
+        Some(name) => Err(HttpError::bad(format!(
+            "the parameter {name:?} must be true or false"
+        ))),
         None => Ok(()),
     }
 }
@@ -128,18 +142,28 @@ fn refuse_other_intent(route: &str, params: &Params) -> Result<(), HttpError> {
         } else {
             continue;
         };
-        return Err(HttpError::bad(format!("unknown parameter {name:?}: {advice}")));
+        return Err(HttpError::bad(format!(
+            "unknown parameter {name:?}: {advice}"
+        )));
     }
     Ok(())
 }
 
 fn refuse_unknown(call: &Call, known: &[&'static str], ignored: &[&str]) -> Result<(), HttpError> {
     let params = &call.params;
-    let is_unknown = |name: &&str| ![known, ignored, &COMMON].iter().any(|all| all.contains(name));
+    let is_unknown = |name: &&str| {
+        ![known, ignored, &COMMON]
+            .iter()
+            .any(|all| all.contains(name))
+    };
     let is_ambiguous = |name: &&&'static str| params.all(name).any(|it| it != params.get(name));
     let is_malformed = |pair: &str| !pair.is_empty() && Params::parse(pair) == Params::default();
     let why = if let Some(name) = params.names().find(is_unknown) {
-        let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+        let known = if known.is_empty() {
+            "none".to_owned()
+        } else {
+            known.join(", ")
+        };
         format!("unknown parameter {name:?}: this route accepts {known}")
     } else if let Some(name) = known.iter().find(is_ambiguous) {
         format!("the parameter {name:?} is given twice")
@@ -160,22 +184,49 @@ mod tests {
     #[test]
     fn a_parameter_is_honoured_or_refused() {
         for (method, pattern, query, expected) in [
-            (Method::DELETE, "/v1/kv/", "recurse&flags=0&dc=a", Some("dc=a&flags=0&recurse=")),
+            (
+                Method::DELETE,
+                "/v1/kv/",
+                "recurse&flags=0&dc=a",
+                Some("dc=a&flags=0&recurse="),
+            ),
             (Method::DELETE, "/v1/kv/", "recurse&prefix=a", None),
             (Method::DELETE, "/v1/kv/", "CAS=1", None),
-            (Method::PUT, "/v1/kv/", "any=1&dry-run=false", Some("any=1&dry-run=false")),
+            (
+                Method::PUT,
+                "/v1/kv/",
+                "any=1&dry-run=false",
+                Some("any=1&dry-run=false"),
+            ),
             (Method::PUT, "/v1/kv/", "undo", None),
             (Method::PUT, "/v1/txn", "dryRun", None),
             (Method::PUT, "/v1/kv-purge/", "recurse=flase", None),
             (Method::PUT, "/v1/snapshot", "prefix=a", None),
             (Method::PUT, "/v1/snapshot", "prefix=100%", None),
-            (Method::PUT, "/v1/snapshot/keys", "prefix=a&prefix=a/b", None),
-            (Method::PUT, "/v1/node/maintenance/", "enable=true&serviceid=a", None),
-            (Method::GET, "/v1/kv/", "diff=0&history=false&stale=false", Some("diff=0")),
+            (
+                Method::PUT,
+                "/v1/snapshot/keys",
+                "prefix=a&prefix=a/b",
+                None,
+            ),
+            (
+                Method::PUT,
+                "/v1/node/maintenance/",
+                "enable=true&serviceid=a",
+                None,
+            ),
+            (
+                Method::GET,
+                "/v1/kv/",
+                "diff=0&history=false&stale=false",
+                Some("diff=0"),
+            ),
             (Method::GET, "/v1/kv/", "stale=false", Some("stale=false")),
         ] {
             let mut call = Call::in_process(method, query, Bytes::new());
-            let kept = check(pattern, &mut call).ok().map(|()| call.params.encode());
+            let kept = check(pattern, &mut call)
+                .ok()
+                .map(|()| call.params.encode());
             assert_eq!(kept.as_deref(), expected, "{pattern}?{query}");
         }
     }

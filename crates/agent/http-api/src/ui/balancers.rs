@@ -30,9 +30,10 @@ pub fn page(balancers: &Observers) -> String {
 
 /// Adds the routes and the services. Nothing if there is no load balancer.
 pub(super) fn put(html: &mut String, balancers: &Observers) {
-    for report in
-        balancers.tables(&RoutesQuery { limit: Some(ROUTES_MAX), ..RoutesQuery::default() })
-    {
+    for report in balancers.tables(&RoutesQuery {
+        limit: Some(ROUTES_MAX),
+        ..RoutesQuery::default()
+    }) {
         routes(html, &report);
     }
     services(html, &balancers.status());
@@ -42,10 +43,18 @@ fn routes(html: &mut String, report: &RoutesReport) {
     let addresses = Vec::from_iter(report.listeners.iter().map(|row| shown(&row.address)));
     let mut rows = String::new();
     for route in &report.routes {
-        let class = if route.closed { " class=\"critical\"" } else { "" };
-        let [condition, protocol, action, origin] =
-            [&route.condition, &route.protocol, &route.action, &route.origin]
-                .map(|text| shown(text));
+        let class = if route.closed {
+            " class=\"critical\""
+        } else {
+            ""
+        };
+        let [condition, protocol, action, origin] = [
+            &route.condition,
+            &route.protocol,
+            &route.action,
+            &route.origin,
+        ]
+        .map(|text| shown(text));
         let _ = write!(
             rows,
             "<tr><td>{condition}</td><td>{protocol}</td><td{class}>{action}</td>\
@@ -53,31 +62,72 @@ fn routes(html: &mut String, report: &RoutesReport) {
         );
     }
     let title = format!("Routes at {}", addresses.join(", "));
-    table(html, &title, &["Match", "Protocol", "Action", "Origin"], &rows);
-    and_more(html, &First { total: report.route_count, rows: vec![(); report.routes.len()] });
-    for text in report.problems.iter().chain(report.warnings.iter().map(|row| &row.text)) {
+    table(
+        html,
+        &title,
+        &["Match", "Protocol", "Action", "Origin"],
+        &rows,
+    );
+    and_more(
+        html,
+        &First {
+            total: report.route_count,
+            rows: vec![(); report.routes.len()],
+        },
+    );
+    for text in report
+        .problems
+        .iter()
+        .chain(report.warnings.iter().map(|row| &row.text))
+    {
         let _ = write!(html, "<p class=\"warning\">{}</p>", shown(text));
     }
-    and_more(html, &First { total: report.warning_count, rows: vec![(); report.warnings.len()] });
+    and_more(
+        html,
+        &First {
+            total: report.warning_count,
+            rows: vec![(); report.warnings.len()],
+        },
+    );
 }
 
 fn services(html: &mut String, services: &[BalancedService]) {
-    for BalancedService { listen, service, instances, .. } in services.iter().take(SERVICES_MAX) {
+    for BalancedService {
+        listen,
+        service,
+        instances,
+        ..
+    } in services.iter().take(SERVICES_MAX)
+    {
         let mut rows = String::new();
         // Those without traffic come first, since the page may not have room for all.
-        let (out, used): (Vec<_>, Vec<_>) =
-            instances.iter().partition(|instance| !instance.out.is_empty());
+        let (out, used): (Vec<_>, Vec<_>) = instances
+            .iter()
+            .partition(|instance| !instance.out.is_empty());
         let first = out.into_iter().chain(used).take(INSTANCES_MAX);
         first.for_each(|balanced| instance(&mut rows, balanced));
         let title = format!("{} is balanced at {}", shown(service), shown(listen));
-        let columns =
-            ["Instance", "Node", "Address", "Requests", "Errors", "Open", "p50", "p99", "Traffic"];
+        let columns = [
+            "Instance", "Node", "Address", "Requests", "Errors", "Open", "p50", "p99", "Traffic",
+        ];
         table(html, &title, &columns, &rows);
         let total = instances.len();
-        and_more(html, &First { total, rows: vec![(); total.min(INSTANCES_MAX)] });
+        and_more(
+            html,
+            &First {
+                total,
+                rows: vec![(); total.min(INSTANCES_MAX)],
+            },
+        );
     }
     let total = services.len();
-    and_more(html, &First { total, rows: vec![(); total.min(SERVICES_MAX)] });
+    and_more(
+        html,
+        &First {
+            total,
+            rows: vec![(); total.min(SERVICES_MAX)],
+        },
+    );
 }
 
 fn instance(html: &mut String, balanced: &BalancedInstance) {
@@ -113,7 +163,11 @@ mod tests {
     #[test]
     fn the_page_says_why_an_instance_gets_no_traffic() {
         let out = "its check <web> is critical".to_owned();
-        let instance = BalancedInstance { id: "web1".into(), out, ..BalancedInstance::default() };
+        let instance = BalancedInstance {
+            id: "web1".into(),
+            out,
+            ..BalancedInstance::default()
+        };
         let service = BalancedService {
             listen: "[::]:80".into(),
             service: "web".into(),
@@ -123,7 +177,10 @@ mod tests {
         let mut html = String::new();
         services(&mut html, &[service]);
         assert!(html.contains("web is balanced at [::]:80"), "{html}");
-        assert!(html.contains("no: its check &lt;web&gt; is critical"), "{html}");
+        assert!(
+            html.contains("no: its check &lt;web&gt; is critical"),
+            "{html}"
+        );
         assert!(html.contains("and 1 more"), "{html}");
     }
 }

@@ -51,7 +51,10 @@ pub(super) async fn find(dir: &str, path: &str) -> Result<Option<(HeaderValue, B
 }
 
 fn read(dir: &Path, path: &str) -> io::Result<Option<Bytes>> {
-    if path.split('/').any(|name| name.is_empty() || name.starts_with('.')) {
+    if path
+        .split('/')
+        .any(|name| name.is_empty() || name.starts_with('.'))
+    {
         return Ok(None);
     }
     let (Ok(dir), Ok(file)) = (dir.canonicalize(), dir.join(path).canonicalize()) else {
@@ -61,9 +64,13 @@ fn read(dir: &Path, path: &str) -> io::Result<Option<Bytes>> {
         return Ok(None);
     }
     let mut bytes = Vec::new();
-    std::fs::File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    std::fs::File::open(file)?
+        .take(FILE_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
+        return Err(io::Error::other(format!(
+            "it is larger than {FILE_BYTES_MAX} bytes"
+        )));
     }
     Ok(Some(bytes.into()))
 }
@@ -100,7 +107,10 @@ mod tests {
     #[test]
     fn what_is_loaded_on_demand_is_in_the_program() {
         let paths = Vec::from_iter(loaded_on_demand());
-        assert!(paths.iter().any(|path| path == "src/pages/access.js"), "{paths:?}");
+        assert!(
+            paths.iter().any(|path| path == "src/pages/access.js"),
+            "{paths:?}"
+        );
         for path in paths {
             assert!(embedded(&path).is_some(), "{path}");
         }
@@ -114,13 +124,25 @@ mod tests {
         let first_load = compressed_bytes(|path| {
             !is_translation(path) && !is_layout_library(path) && !is_page(path)
         });
-        assert!((20_000..=110_000).contains(&first_load), "the first load: {first_load}");
+        assert!(
+            (20_000..=110_000).contains(&first_load),
+            "the first load: {first_load}"
+        );
         let pages = compressed_bytes(is_page);
-        assert!((1..=15_000).contains(&pages), "the pages that are loaded on demand: {pages}");
+        assert!(
+            (1..=15_000).contains(&pages),
+            "the pages that are loaded on demand: {pages}"
+        );
         let translations = compressed_bytes(is_translation);
-        assert!((1..=35_000).contains(&translations), "the translations: {translations}");
+        assert!(
+            (1..=35_000).contains(&translations),
+            "the translations: {translations}"
+        );
         let library = compressed_bytes(is_layout_library);
-        assert!((1..=20_000).contains(&library), "the layout library: {library}");
+        assert!(
+            (1..=20_000).contains(&library),
+            "the layout library: {library}"
+        );
     }
 
     #[test]

@@ -60,7 +60,9 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 /// 404 for a missing file, 500 if `ui_config.dir` cannot be read.
 pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (dir, path) = (&api.config.ui.dir, call.rest_text());
-    let is_file = path.split_once('/').is_some_and(|(first, _)| FOLDERS.contains(&first));
+    let is_file = path
+        .split_once('/')
+        .is_some_and(|(first, _)| FOLDERS.contains(&first));
     let reply = match files::find(dir, &path).await?.filter(|_| path != INDEX) {
         Some((content_type, bytes)) => file(&call, content_type, bytes),
         None if is_file => Reply::text(StatusCode::NOT_FOUND, "the UI has no such file"),
@@ -74,18 +76,26 @@ pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// The rest of a path that no route has, if the UI is served at `/` and the path is one of its own.
 pub fn below_root<'a>(config: &RuntimeConfig, path: &'a [u8]) -> Option<&'a [u8]> {
-    let rest = path.strip_prefix(b"/").filter(|_| config.ui.content_path == "/")?;
+    let rest = path
+        .strip_prefix(b"/")
+        .filter(|_| config.ui.content_path == "/")?;
     let first = rest.split(|byte| *byte == b'/').next()?;
-    let mut own = [&*config.node.datacenter, "oidc"].into_iter().chain(FOLDERS);
+    let mut own = [&*config.node.datacenter, "oidc"]
+        .into_iter()
+        .chain(FOLDERS);
     (own.any(|name| name.as_bytes() == first) || is_page_of_datacenter(rest)).then_some(rest)
 }
 
 /// Other datacenters come and go, so any plain name counts if a section of the UI follows it.
 fn is_page_of_datacenter(path: &[u8]) -> bool {
     let mut parts = path.split(|byte| *byte == b'/');
-    let (Some(name), Some(section)) = (parts.next(), parts.next()) else { return false };
+    let (Some(name), Some(section)) = (parts.next(), parts.next()) else {
+        return false;
+    };
     !matches!(name, b"" | b"v1" | b"ui")
-        && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
+        && name
+            .iter()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
         && SECTIONS.iter().any(|known| known.as_bytes() == section)
 }
 
@@ -98,7 +108,9 @@ fn file(call: &Call, content_type: HeaderValue, bytes: Bytes) -> Reply {
         Some(known) if *known == *tag => Reply::status(StatusCode::NOT_MODIFIED),
         _ => Reply::bytes(StatusCode::OK, content_type, bytes),
     };
-    reply.with_text(ETAG, &tag).with(CACHE_CONTROL, HeaderValue::from_static("no-cache"))
+    reply
+        .with_text(ETAG, &tag)
+        .with(CACHE_CONTROL, HeaderValue::from_static("no-cache"))
 }
 
 async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
@@ -140,14 +152,20 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
 /// The path of the UI for this browser.
 pub fn public_path(config: &RuntimeConfig, call: &Call) -> String {
     let (prefix, own) = (proxy_prefix(config, call), &config.ui.content_path);
-    if own.starts_with(&format!("{prefix}/")) { own.clone() } else { format!("{prefix}{own}") }
+    if own.starts_with(&format!("{prefix}/")) {
+        own.clone()
+    } else {
+        format!("{prefix}{own}")
+    }
 }
 
 /// Empty unless it is a plain path: the page sends its token there.
 fn proxy_prefix<'a>(config: &RuntimeConfig, call: &'a Call) -> &'a str {
     let is_plain = |part: &str| {
         !part.is_empty()
-            && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.~".contains(&it))
+            && part
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"-_.~".contains(&it))
     };
     let prefix = call
         .headers
@@ -157,7 +175,9 @@ fn proxy_prefix<'a>(config: &RuntimeConfig, call: &'a Call) -> &'a str {
         .trim_end_matches('/');
     // The API cannot be under the path of the UI itself.
     if prefix != config.ui.content_path.trim_end_matches('/')
-        && prefix.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_plain))
+        && prefix
+            .strip_prefix('/')
+            .is_some_and(|rest| rest.split('/').all(is_plain))
     {
         prefix
     } else {

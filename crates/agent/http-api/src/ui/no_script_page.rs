@@ -42,20 +42,35 @@ fn nodes(html: &mut String, nodes: &First<NodeInfo>) {
     let mut rows = String::new();
     for NodeInfo { node, checks, .. } in &nodes.rows {
         let (name, address) = (shown(node.node.as_str()), shown(&node.address));
-        let _ = write!(rows, "<tr><td>{name}</td><td>{address}</td>{}</tr>", health_cell(checks));
+        let _ = write!(
+            rows,
+            "<tr><td>{name}</td><td>{address}</td>{}</tr>",
+            health_cell(checks)
+        );
     }
-    table(html, &format!("Nodes ({})", nodes.total), &["Node", "Address", "Health"], &rows);
+    table(
+        html,
+        &format!("Nodes ({})", nodes.total),
+        &["Node", "Address", "Health"],
+        &rows,
+    );
     and_more_checked(html, nodes, |node| &node.checks);
 }
 
 pub(super) fn table(html: &mut String, title: &str, columns: &[&str], rows: &str) {
     let columns = columns.join("</th><th>");
-    let _ = write!(html, "<h2>{title}</h2><table><tr><th>{columns}</th></tr>{rows}</table>");
+    let _ = write!(
+        html,
+        "<h2>{title}</h2><table><tr><th>{columns}</th></tr>{rows}</table>"
+    );
 }
 
 fn services(html: &mut String, services: usize, instances: &First<Instance>) {
     let mut rows = String::new();
-    instances.rows.iter().for_each(|row| instance(&mut rows, row));
+    instances
+        .rows
+        .iter()
+        .for_each(|row| instance(&mut rows, row));
     let columns = ["Service", "Instance", "Node", "Address", "Tags", "Health"];
     table(html, &format!("Services ({services})"), &columns, &rows);
     and_more_checked(html, instances, |instance| &instance.checks);
@@ -63,8 +78,11 @@ fn services(html: &mut String, services: usize, instances: &First<Instance>) {
 
 fn instance(html: &mut String, instance: &Instance) {
     let service = &instance.service;
-    let address: &str =
-        if service.address.is_empty() { &instance.node.address } else { &service.address };
+    let address: &str = if service.address.is_empty() {
+        &instance.node.address
+    } else {
+        &service.address
+    };
     let tags = service.tags.as_deref().unwrap_or_default().join(", ");
     let _ = write!(
         html,
@@ -116,17 +134,28 @@ fn keys(html: &mut String, keys: &First<Key>) {
 }
 
 pub(super) fn and_more<T>(html: &mut String, list: &First<T>) {
-    if let Some(more) = list.total.checked_sub(list.rows.len()).filter(|more| *more > 0) {
+    if let Some(more) = list
+        .total
+        .checked_sub(list.rows.len())
+        .filter(|more| *more > 0)
+    {
         let _ = write!(html, "<p class=\"none\">and {more} more</p>");
     }
 }
 
 /// The same for rows with checks. Failing ones come first: if the last row passes, so do others.
 fn and_more_checked<T>(html: &mut String, list: &First<T>, checks: fn(&T) -> &[Arc<CheckRow>]) {
-    let passes = |item: &T| checks(item).iter().all(|row| row.status == CheckStatus::Passing);
+    let passes = |item: &T| {
+        checks(item)
+            .iter()
+            .all(|row| row.status == CheckStatus::Passing)
+    };
     if list.total > list.rows.len() && list.rows.last().is_some_and(passes) {
         let more = list.total - list.rows.len();
-        let _ = write!(html, "<p class=\"none\">and {more} more, none of which fails</p>");
+        let _ = write!(
+            html,
+            "<p class=\"none\">and {more} more, none of which fails</p>"
+        );
     } else {
         and_more(html, list);
     }
@@ -142,7 +171,10 @@ pub(super) fn shown(text: &str) -> String {
 
 /// Escapes a text for HTML, also within the quotes of an attribute.
 pub fn escape(text: &str) -> String {
-    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let text = text
+        .replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;");
     text.replace('"', "&#34;").replace('\'', "&#39;")
 }
 
@@ -151,17 +183,27 @@ mod tests {
     use super::*;
 
     fn check(status: CheckStatus, name: &str) -> Arc<CheckRow> {
-        Arc::new(CheckRow { name: name.into(), status, ..CheckRow::default() })
+        Arc::new(CheckRow {
+            name: name.into(),
+            status,
+            ..CheckRow::default()
+        })
     }
 
     #[test]
     fn nothing_from_outside_can_end_a_tag_or_an_attribute() {
-        assert_eq!(escape("<a b='c' d=\"&\">"), "&lt;a b=&#39;c&#39; d=&#34;&amp;&#34;&gt;");
+        assert_eq!(
+            escape("<a b='c' d=\"&\">"),
+            "&lt;a b=&#39;c&#39; d=&#34;&amp;&#34;&gt;"
+        );
     }
 
     #[test]
     fn the_worst_check_decides_and_the_failing_are_named() {
-        let checks = [check(CheckStatus::Passing, "fine"), check(CheckStatus::Critical, "<bad>")];
+        let checks = [
+            check(CheckStatus::Passing, "fine"),
+            check(CheckStatus::Critical, "<bad>"),
+        ];
         let cell = health_cell(&checks);
         assert_eq!(cell, "<td class=\"critical\">critical &lt;bad&gt;</td>");
         assert!(health_cell(&[]).contains("no checks"));
@@ -172,7 +214,9 @@ mod tests {
         let long = "ü".repeat(TEXT_CHARS_MAX);
         assert_eq!(shown(&long), long);
         assert_eq!(shown(&format!("{long}<")), format!("{long}…"));
-        let many: Vec<_> = (0..20).map(|n| check(CheckStatus::Warning, &format!("c{n}"))).collect();
+        let many: Vec<_> = (0..20)
+            .map(|n| check(CheckStatus::Warning, &format!("c{n}")))
+            .collect();
         assert!(health_cell(&many).ends_with("c6, c7, and 12 more</td>"));
     }
 
@@ -180,7 +224,13 @@ mod tests {
     fn omitted_rows_are_counted() {
         let omitted = |total| {
             let mut html = String::new();
-            and_more(&mut html, &First { total, rows: vec![(); 500] });
+            and_more(
+                &mut html,
+                &First {
+                    total,
+                    rows: vec![(); 500],
+                },
+            );
             html
         };
         assert_eq!(omitted(500), "");

@@ -34,13 +34,20 @@ pub async fn authorize(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             "Refusing to process more than {QUESTIONS_MAX} authorizations at once"
         )));
     }
-    let rights = match api.security.access.recovery_rights(&call.caller, &api.config.node.name) {
+    let rights = match api
+        .security
+        .access
+        .recovery_rights(&call.caller, &api.config.node.name)
+    {
         Some(rights) => rights,
         None => compiled(&api, own_rules(&api, &call.caller).await?),
     };
     for question in &mut questions {
-        question.allow =
-            rights.allows(need(&question.resource, &question.access, &question.segment)?);
+        question.allow = rights.allows(need(
+            &question.resource,
+            &question.access,
+            &question.segment,
+        )?);
     }
     Ok(Reply::json(&questions, api.layout(&call.params)))
 }
@@ -52,7 +59,10 @@ pub async fn explain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         "" => own_rules(&api, &call.caller).await?,
         accessor => rules_of(&api, &call.caller, accessor).await?,
     };
-    Ok(Reply::json(&explanation(&api, rules, asked(&api, &call)?), api.layout(&call.params)))
+    Ok(Reply::json(
+        &explanation(&api, rules, asked(&api, &call)?),
+        api.layout(&call.params),
+    ))
 }
 
 pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -64,7 +74,10 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // Most tokens share their relevant grants with many others.
     let mut by_grants = HashMap::new();
     let allowed = unexpired(&tokens).filter_map(|token| {
-        let grants = token.grants().iter().map(|grant| RelevantGrant::of(grant, need));
+        let grants = token
+            .grants()
+            .iter()
+            .map(|grant| RelevantGrant::of(grant, need));
         let reason = by_grants.entry(Vec::from_iter(grants)).or_insert_with(|| {
             let rules = tables.rules_of(token, &api.config.node.datacenter, allows);
             let authorizer = Authorizer::new(&rules.policies, allows);
@@ -77,7 +90,10 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             allow: true,
         })
     });
-    Ok(Reply::json(&Vec::from_iter(allowed), api.layout(&call.params)))
+    Ok(Reply::json(
+        &Vec::from_iter(allowed),
+        api.layout(&call.params),
+    ))
 }
 
 /// What can matter of a grant for one question. Tokens that agree in this get the same decision,
@@ -96,7 +112,10 @@ impl<'a> RelevantGrant<'a> {
     fn of(grant: &'a Grant, need: Need<'_>) -> Self {
         match grant.template() {
             Some((template, name, datacenters)) if !need.depends_on(name) => {
-                RelevantGrant::WithoutName { template, datacenters }
+                RelevantGrant::WithoutName {
+                    template,
+                    datacenters,
+                }
             }
             _ => RelevantGrant::Whole(grant),
         }
@@ -106,14 +125,28 @@ impl<'a> RelevantGrant<'a> {
 /// For the token of `accessor`, or for requests without a token.
 pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let rules =
-        rules_of(&api, &call.caller, call.params.find("accessor").unwrap_or(ANONYMOUS_ID)).await?;
+    let rules = rules_of(
+        &api,
+        &call.caller,
+        call.params.find("accessor").unwrap_or(ANONYMOUS_ID),
+    )
+    .await?;
     // Agents send what they have counted until now.
     tokio::time::sleep(REPORT_INTERVAL * 3 / 2).await;
-    let outcome = api.cluster.signal(Signal::Usage(rules.accessor), call.caller).await?;
-    let reports = if let SignalOutcome::Usage(reports) = outcome { reports } else { Vec::new() };
-    let all =
-        || reports.iter().flat_map(|report| report.uses.iter().map(move |used| (report, used)));
+    let outcome = api
+        .cluster
+        .signal(Signal::Usage(rules.accessor), call.caller)
+        .await?;
+    let reports = if let SignalOutcome::Usage(reports) = outcome {
+        reports
+    } else {
+        Vec::new()
+    };
+    let all = || {
+        reports
+            .iter()
+            .flat_map(|report| report.uses.iter().map(move |used| (report, used)))
+    };
     let mut decided: Vec<_> = all()
         .filter(|(_, used)| used.client.is_none())
         .map(|(_, used)| used.rule.clone())
@@ -144,19 +177,26 @@ fn of_agents(api: &Api, reports: &[UsageReport]) -> Usage {
     };
     let mut reports_by_node = HashMap::new();
     for report in reports {
-        reports_by_node.entry(report.node.as_str().to_ascii_lowercase()).or_insert(report);
+        reports_by_node
+            .entry(report.node.as_str().to_ascii_lowercase())
+            .or_insert(report);
     }
-    for member in
-        api.membership.lan.members().iter().filter(|member| member.status != MemberStatus::Left)
+    for member in api
+        .membership
+        .lan
+        .members()
+        .iter()
+        .filter(|member| member.status != MemberStatus::Left)
     {
         let node = member.name.to_string();
         let report = reports_by_node.get(&node.to_ascii_lowercase());
         match report.filter(|_| member.status == MemberStatus::Alive) {
             None => usage.silent_agents.push(node),
             Some(report) if report.missing_tokens.is_empty() => {}
-            Some(report) => usage
-                .missing_tokens
-                .push(MissingTokens { node, kinds: report.missing_tokens.clone() }),
+            Some(report) => usage.missing_tokens.push(MissingTokens {
+                node,
+                kinds: report.missing_tokens.clone(),
+            }),
         }
     }
     usage
@@ -166,15 +206,26 @@ fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
     let rights = compiled(api, rules);
     let (accessor_id, description) = (rights.accessor().to_owned(), String::new());
     let (allow, reason) = (rights.allows(need), rights.reason(need));
-    Explanation { accessor_id, description, allow, reason }
+    Explanation {
+        accessor_id,
+        description,
+        allow,
+        reason,
+    }
 }
 
 fn compiled(api: &Api, rules: TokenRules) -> Rights {
-    api.security.access.resolver.compile(&Caller::Anonymous, rules)
+    api.security
+        .access
+        .resolver
+        .compile(&Caller::Anonymous, rules)
 }
 
 async fn own_rules(api: &Api, caller: &Caller) -> Result<TokenRules, HttpError> {
-    let rules = api.cluster.read(query::own_rules(), Read::of(caller)).await?;
+    let rules = api
+        .cluster
+        .read(query::own_rules(), Read::of(caller))
+        .await?;
     Ok(rules.clone().ok_or(Denial::Disabled)?)
 }
 
@@ -182,14 +233,23 @@ async fn rules_of(api: &Api, caller: &Caller, accessor: &str) -> Result<TokenRul
     let found = find(api, caller, AclKind::Token, accessor).await?;
     let token = found.ok_or_else(|| not_found(AclKind::Token))?;
     let allows = own_rules(api, caller).await?.allows_by_default;
-    Ok(linked_rows(api, caller).await?.rules_of(&token, &api.config.node.datacenter, allows))
+    Ok(linked_rows(api, caller)
+        .await?
+        .rules_of(&token, &api.config.node.datacenter, allows))
 }
 
 fn asked<'a>(api: &Api, call: &'a Call) -> Result<Need<'a>, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let need =
-        need(call.params.get("resource"), call.params.get("access"), call.params.get("name"))?;
-    Ok(if call.params.is_on("recurse") { need.and_below() } else { need })
+    let need = need(
+        call.params.get("resource"),
+        call.params.get("access"),
+        call.params.get("name"),
+    )?;
+    Ok(if call.params.is_on("recurse") {
+        need.and_below()
+    } else {
+        need
+    })
 }
 
 fn need<'a>(resource: &str, access: &str, name: &'a str) -> Result<Need<'a>, HttpError> {
@@ -199,9 +259,9 @@ fn need<'a>(resource: &str, access: &str, name: &'a str) -> Result<Need<'a>, Htt
         None if resource == Resource::Key && access == "write-prefix" => {
             Ok(resource.write(name).and_below())
         }
-        None | Some(Access::Deny) => {
-            Err(HttpError::bad(format!("Invalid access level for {resource} resource: {access}")))
-        }
+        None | Some(Access::Deny) => Err(HttpError::bad(format!(
+            "Invalid access level for {resource} resource: {access}"
+        ))),
         Some(access) => Ok(resource.need(access, name)),
     }
 }

@@ -28,19 +28,36 @@ pub async fn methods(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn begin(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run(&api, call, |wire::Login { redirect_uri, client_nonce, .. }| LoginStep::Begin {
-        redirect_uri,
-        client_nonce,
-    })
+    run(
+        &api,
+        call,
+        |wire::Login {
+             redirect_uri,
+             client_nonce,
+             ..
+         }| LoginStep::Begin {
+            redirect_uri,
+            client_nonce,
+        },
+    )
     .await
 }
 
 pub async fn finish(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run(&api, call, |wire::Login { state, code, client_nonce, .. }| LoginStep::Finish {
-        state,
-        code,
-        client_nonce,
-    })
+    run(
+        &api,
+        call,
+        |wire::Login {
+             state,
+             code,
+             client_nonce,
+             ..
+         }| LoginStep::Finish {
+            state,
+            code,
+            client_nonce,
+        },
+    )
     .await
 }
 
@@ -52,8 +69,11 @@ async fn run(
     options::refuse_tenancy(&call)?;
     options::own_datacenter(&call.params, &api.config)?;
     let sent: wire::Login = json_body(call.body, LOGIN_BYTES_MAX).await?;
-    let login =
-        Login { method: sent.auth_method.clone(), meta: sent.meta.clone(), step: step(sent) };
+    let login = Login {
+        method: sent.auth_method.clone(),
+        meta: sent.meta.clone(),
+        step: step(sent),
+    };
     let shown = match api.cluster.login(login).await? {
         LoginOutcome::Token { row, logout_url } if logout_url.is_empty() => Value::from(&*row),
         LoginOutcome::Token { row, logout_url } => {
@@ -69,10 +89,15 @@ async fn run(
 pub async fn logout(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     if call.caller.is_anonymous() {
-        return Err(HttpError::new(StatusCode::UNAUTHORIZED, "Supplied token does not exist"));
+        return Err(HttpError::new(
+            StatusCode::UNAUTHORIZED,
+            "Supplied token does not exist",
+        ));
     }
-    let token =
-        rows(&api, &call.caller, AclQuery::OwnToken).await?.pop().ok_or(Denial::UnknownToken)?;
+    let token = rows(&api, &call.caller, AclQuery::OwnToken)
+        .await?
+        .pop()
+        .ok_or(Denial::UnknownToken)?;
     if token.method().is_empty() {
         let why = "Permission denied: the token was not created by a login";
         return Err(HttpError::new(StatusCode::FORBIDDEN, why));

@@ -33,7 +33,10 @@ const BODY_BYTES_MAX: usize = 512 << 10;
 
 pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // The caller may already send the secret that is to be made.
-    let write = Write { caller: Caller::Anonymous, ..options::write(&call, &api.config)? };
+    let write = Write {
+        caller: Caller::Anonymous,
+        ..options::write(&call, &api.config)?
+    };
     let body = call.body.read(BODY_BYTES_FREE, too_large).await?;
     let sent: wire::Bootstrap = if body.is_empty() {
         Default::default()
@@ -44,29 +47,53 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let secret = secret.unwrap_or_else(|| new_id().as_str().into());
     let id = json!(secret);
     token_tasks::allow_bootstrap(&api.config, &*api.cluster).await;
-    let command = AclCommand::Bootstrap { accessor: new_id(), secret };
+    let command = AclCommand::Bootstrap {
+        accessor: new_id(),
+        secret,
+    };
     let mut outcome = propose(&api, command.clone(), write.clone()).await;
-    if !api.config.dev && outcome.as_ref().is_err_and(|it| it.status == StatusCode::FORBIDDEN) {
+    if !api.config.dev
+        && outcome
+            .as_ref()
+            .is_err_and(|it| it.status == StatusCode::FORBIDDEN)
+    {
         // Another server may have a reset file that it has not read yet.
         tokio::time::sleep(2 * token_tasks::REPORT_INTERVAL).await;
         outcome = propose(&api, command, write).await;
     }
     let token = written(outcome?);
     tracing::info!(client = %call.transfer.client, "created the first management token");
-    Ok(Reply::json(&merged(json!({ "ID": id }), token), api.layout(&call.params)))
+    Ok(Reply::json(
+        &merged(json!({ "ID": id }), token),
+        api.layout(&call.params),
+    ))
 }
 
 pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let status = match api.cluster.call(ServerCall::Replication, call.caller.clone()).await {
+    let status = match api
+        .cluster
+        .call(ServerCall::Replication, call.caller.clone())
+        .await
+    {
         Ok(CallOutcome::Replication(status)) => status,
         // A server of an earlier version copies nothing.
         Ok(_) | Err(ClusterError::UnknownRequest) => ReplicationStatus::default(),
         Err(error) => return Err(error.into()),
     };
     let is_enabled = !status.primary.is_empty();
-    let kind = if status.has_all_tokens { "tokens" } else { "policies" };
-    let time = |ms| if ms == 0 { json!(ZERO_TIME) } else { json!(GoTime::from_unix_ms(ms)) };
+    let kind = if status.has_all_tokens {
+        "tokens"
+    } else {
+        "policies"
+    };
+    let time = |ms| {
+        if ms == 0 {
+            json!(ZERO_TIME)
+        } else {
+            json!(GoTime::from_unix_ms(ms))
+        }
+    };
     let status = json!({
         "Enabled": is_enabled,
         "Running": status.is_running(),
@@ -88,7 +115,9 @@ pub async fn set_agent_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
     let kind = TokenKind::parse(&name).ok_or_else(unknown)?;
     let sent: wire::AgentToken = json_body(call.body, BODY_BYTES_FREE).await?;
     let access = api.security.access.clone();
-    api.long_work.run(async move { access.set(kind, sent.token) }).await??;
+    api.long_work
+        .run(async move { access.set(kind, sent.token) })
+        .await??;
     tracing::info!(kind = name, "a token of this agent was replaced");
     Ok(Reply::done())
 }
@@ -111,7 +140,11 @@ async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome
 }
 
 fn written(outcome: Outcome) -> Value {
-    if let Outcome::Acl(row) = outcome { Value::from(&*row) } else { Value::Null }
+    if let Outcome::Acl(row) = outcome {
+        Value::from(&*row)
+    } else {
+        Value::Null
+    }
 }
 
 /// The fields of two objects.
@@ -124,7 +157,10 @@ fn merged(mut first: Value, second: Value) -> Value {
 
 /// The rows of the newest state, without expired tokens.
 async fn rows(api: &Api, caller: &Caller, which: AclQuery) -> Result<Vec<AclRow>, HttpError> {
-    let rows = api.cluster.read(query::acl(which), Read::of(caller)).await?;
+    let rows = api
+        .cluster
+        .read(query::acl(which), Read::of(caller))
+        .await?;
     Ok(read::unexpired(&rows).cloned().collect())
 }
 
@@ -134,7 +170,9 @@ async fn find(
     kind: AclKind,
     id: &str,
 ) -> Result<Option<AclRow>, HttpError> {
-    Ok(rows(api, caller, AclQuery::Get(kind, id.to_owned())).await?.pop())
+    Ok(rows(api, caller, AclQuery::Get(kind, id.to_owned()))
+        .await?
+        .pop())
 }
 
 /// All policies and roles.
@@ -154,7 +192,10 @@ fn id_of(call: &Call, kind: AclKind) -> Result<String, HttpError> {
     if kind == AclKind::Method || tribune_state::acl::is_uuid(&id) {
         return Ok(id);
     }
-    let why = format!("failed acl {} lookup: the ID is not a UUID of 36 characters", kind.noun());
+    let why = format!(
+        "failed acl {} lookup: the ID is not a UUID of 36 characters",
+        kind.noun()
+    );
     Err(HttpError::internal(why))
 }
 

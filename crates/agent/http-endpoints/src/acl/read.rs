@@ -23,7 +23,9 @@ pub async fn one(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, Http
 pub async fn named(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let name = call.rest_or(&format!("Missing {} Name", kind.noun()))?;
     // The Go client encodes the name twice.
-    let name = percent_encoding::percent_decode_str(&name).decode_utf8_lossy().into_owned();
+    let name = percent_encoding::percent_decode_str(&name)
+        .decode_utf8_lossy()
+        .into_owned();
     read(&api, &call, kind, AclQuery::Named(kind, name)).await
 }
 
@@ -42,7 +44,10 @@ pub async fn own_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 async fn read(api: &Api, call: &Call, kind: AclKind, which: AclQuery) -> Result<Reply, HttpError> {
     let options = Options::parse(call, &api.config)?;
     let is_expanded = matches!(which, AclQuery::Get(AclKind::Token, _))
-        && call.params.find("expanded").is_some_and(|text| parse_bool(text) != Some(false));
+        && call
+            .params
+            .find("expanded")
+            .is_some_and(|text| parse_bool(text) != Some(false));
     let rows = api.read(query::acl(which), &options).await?;
     let row = unexpired(&rows).next().ok_or_else(|| not_found(kind))?;
     let shown = if is_expanded {
@@ -50,7 +55,9 @@ async fn read(api: &Api, call: &Call, kind: AclKind, which: AclQuery) -> Result<
     } else {
         row.into()
     };
-    Ok(api.meta(rows.shared(), &options).put(Reply::json(&shown, api.layout(&call.params))))
+    Ok(api
+        .meta(rows.shared(), &options)
+        .put(Reply::json(&shown, api.layout(&call.params))))
 }
 
 /// A token with its policies and roles, and the defaults of this agent.
@@ -58,7 +65,11 @@ fn expanded(api: &Api, tables: &AclTables, token: &AclRow) -> Value {
     let (mut policies, mut roles, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
     for grant in tables.all_grants(token).filter(|grant| seen.insert(*grant)) {
         if let Some(row) = tables.linked(grant) {
-            let list = if row.kind() == AclKind::Role { &mut roles } else { &mut policies };
+            let list = if row.kind() == AclKind::Role {
+                &mut roles
+            } else {
+                &mut policies
+            };
             list.push(Value::from(&**row));
         }
         if let Some((template, name, _)) = grant.template() {
@@ -85,15 +96,21 @@ pub async fn list(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, Htt
         AclKind::BindingRule => &["authmethod"],
         AclKind::Policy | AclKind::Method => &[],
     };
-    let given: Vec<_> = names.iter().filter(|name| !call.params.get(name).is_empty()).collect();
+    let given: Vec<_> = names
+        .iter()
+        .filter(|name| !call.params.get(name).is_empty())
+        .collect();
     if given.len() > 1 {
         return Err(HttpError::internal(
             "can only filter by one of policy, role, serviceName, or methodName at a time",
         ));
     }
     let rows = api.read(query::acl(AclQuery::List(kind)), &options).await?;
-    let wanted = unexpired(&rows)
-        .filter(|row| given.iter().all(|name| has(row, name, call.params.get(name))));
+    let wanted = unexpired(&rows).filter(|row| {
+        given
+            .iter()
+            .all(|name| has(row, name, call.params.get(name)))
+    });
     let layout = api.layout(&call.params);
     let reply = match kind {
         AclKind::Token => Reply::json(&TokenList(wanted.collect()), layout),

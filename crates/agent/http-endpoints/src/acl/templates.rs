@@ -15,12 +15,18 @@ const NAME_SCHEMA: &str =
 const ID_END: &str = "6c62272e07bb014262b821756295c58d";
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let all: Value = TEMPLATES.iter().map(|template| (template.name, shown(template))).collect();
+    let all: Value = TEMPLATES
+        .iter()
+        .map(|template| (template.name, shown(template)))
+        .collect();
     Ok(Reply::json(&all, api.layout(&call.params)))
 }
 
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    Ok(Reply::json(&shown(of_path(&call)?), api.layout(&call.params)))
+    Ok(Reply::json(
+        &shown(of_path(&call)?),
+        api.layout(&call.params),
+    ))
 }
 
 pub async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -32,14 +38,23 @@ pub async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             template.name
         )));
     }
-    Ok(Reply::json(&policy(template, &name), api.layout(&call.params)))
+    Ok(Reply::json(
+        &policy(template, &name),
+        api.layout(&call.params),
+    ))
 }
 
 pub(super) fn policy(template: &Template, name: &str) -> Value {
     let rules = to_hcl(&(template.rules)(name));
-    let id = rules.bytes().map(|byte| format!("{byte:02x}")).collect::<String>() + ID_END;
-    let description =
-        format!("synthetic policy generated from templated policy: {}", template.name);
+    let id = rules
+        .bytes()
+        .map(|byte| format!("{byte:02x}"))
+        .collect::<String>()
+        + ID_END;
+    let description = format!(
+        "synthetic policy generated from templated policy: {}",
+        template.name
+    );
     let policy = wire::Policy {
         name: format!("synthetic-policy-{id}"),
         id,

@@ -24,7 +24,9 @@ pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
     let mut row = sent_row(call.body, kind).await?;
     match &mut row.details {
         Details::Token(token) if !token.method.is_empty() => {
-            return Err(HttpError::internal("AuthMethod field is disallowed outside of login"));
+            return Err(HttpError::internal(
+                "AuthMethod field is disallowed outside of login",
+            ));
         }
         Details::Token(token) if token.secret.is_empty() => token.secret = new_id().as_str().into(),
         Details::Token(_) | Details::Method(_) => {}
@@ -38,7 +40,11 @@ pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
         row.id = new_id();
     }
     let command = AclCommand::Create(parsed(&api, &call.caller, row).await?);
-    Ok(noted(&api, (&call.notes, &call.params), propose(&api, command, write).await?))
+    Ok(noted(
+        &api,
+        (&call.notes, &call.params),
+        propose(&api, command, write).await?,
+    ))
 }
 
 pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Reply, HttpError> {
@@ -57,22 +63,33 @@ pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Repl
             AclKind::Token => "Token Accessor ID".to_owned(),
             _ => format!("{kind:?} ID"),
         };
-        return Err(HttpError::bad(format!("{field} in URL and payload do not match")));
+        return Err(HttpError::bad(format!(
+            "{field} in URL and payload do not match"
+        )));
     }
     if kind == AclKind::Method {
         row.name.clone_from(&id);
     }
     let command = AclCommand::Update(parsed(&api, &call.caller, AclRow { id, ..row }).await?);
-    Ok(noted(&api, (&call.notes, &call.params), propose(&api, command, write).await?))
+    Ok(noted(
+        &api,
+        (&call.notes, &call.params),
+        propose(&api, command, write).await?,
+    ))
 }
 
 async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
-    let (write, id) = (options::write(&call, &api.config)?, id_of(&call, AclKind::Token)?);
+    let (write, id) = (
+        options::write(&call, &api.config)?,
+        id_of(&call, AclKind::Token)?,
+    );
     let sent = sent_row(call.body, AclKind::Token).await?;
     let found = find(api, &call.caller, AclKind::Token, &id).await?;
     let mut row = found.ok_or_else(|| not_found(AclKind::Token))?;
     if !row.method().is_empty() {
-        return Err(HttpError::internal("Cannot clone a token created from an auth method"));
+        return Err(HttpError::internal(
+            "Cannot clone a token created from an auth method",
+        ));
     }
     if let Details::Token(token) = &mut row.details {
         (row.id, token.secret) = (new_id(), new_id().as_str().into());
@@ -93,8 +110,12 @@ pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
     {
         id = found.first().map_or(id, |token| token.id.clone());
     }
-    match propose(&api, AclCommand::Delete(kind, id.clone()), options::write(&call, &api.config)?)
-        .await?
+    match propose(
+        &api,
+        AclCommand::Delete(kind, id.clone()),
+        options::write(&call, &api.config)?,
+    )
+    .await?
     {
         Outcome::Flag(true) => {
             call.notes.name(kind.noun(), &id);
@@ -110,7 +131,10 @@ pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
 /// The reply with a written row. Only a stored id is sure to be no secret.
 fn noted(api: &Api, (notes, params): (&AuditNotes, &Params), outcome: Outcome) -> Reply {
     if let Outcome::Acl(row) = &outcome {
-        notes.name(row.kind().noun(), format!("{} {}", row.id, row.name).trim_end());
+        notes.name(
+            row.kind().noun(),
+            format!("{} {}", row.id, row.name).trim_end(),
+        );
     }
     Reply::json(&written(outcome), api.layout(params))
 }
@@ -133,8 +157,9 @@ async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRo
     tribune_config::policy::compile(&mut row)?;
     match &mut row.details {
         Details::Method(method) => {
-            if let Some(Details::Method(old)) =
-                find(api, caller, AclKind::Method, &row.id).await?.map(|old| old.details)
+            if let Some(Details::Method(old)) = find(api, caller, AclKind::Method, &row.id)
+                .await?
+                .map(|old| old.details)
             {
                 keep(&mut method.kind, &old.kind, "Type field of an Auth Method")?;
             }
@@ -146,7 +171,11 @@ async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRo
         }
         Details::BindingRule(rule) => {
             if let Some(old) = find(api, caller, AclKind::BindingRule, &row.id).await? {
-                keep(&mut rule.method, old.method(), "AuthMethod field of an Binding Rule")?;
+                keep(
+                    &mut rule.method,
+                    old.method(),
+                    "AuthMethod field of an Binding Rule",
+                )?;
             }
             let method = find(api, caller, AclKind::Method, &rule.method).await?;
             let method = method

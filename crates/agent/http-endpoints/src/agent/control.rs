@@ -28,7 +28,9 @@ pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
         tokio::join!(api.membership.lan.leave(), api.membership.wan.leave());
         api.lifecycle.leave.cancel();
     }));
-    leaving.await.map_err(|error| HttpError::internal(error.to_string()))?;
+    leaving
+        .await
+        .map_err(|error| HttpError::internal(error.to_string()))?;
     Ok(Reply::done())
 }
 
@@ -36,7 +38,11 @@ pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
 pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     let stopping = || HttpError::internal("agent is stopping");
     let (answer, answered) = oneshot::channel();
-    api.lifecycle.reload.send(answer).await.map_err(|_| stopping())?;
+    api.lifecycle
+        .reload
+        .send(answer)
+        .await
+        .map_err(|_| stopping())?;
     let reloaded = answered.await.map_err(|_| stopping())?;
     reloaded.map_err(|why| HttpError::internal(why.to_string()))?;
     Ok(Reply::done())
@@ -48,15 +54,27 @@ pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
 pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_text();
     // A lookup blocks a thread. Registrations are saved by the other threads, and must not wait.
-    let port = if call.params.has("wan") { SERF_WAN_PORT } else { SERF_PORT };
-    let reached = api.long_work.run(async move { reach(&name, port).await }).await?;
+    let port = if call.params.has("wan") {
+        SERF_WAN_PORT
+    } else {
+        SERF_PORT
+    };
+    let reached = api
+        .long_work
+        .run(async move { reach(&name, port).await })
+        .await?;
     let failed = |why: String| HttpError::internal(messages::one_error(&why));
     let address = reached.map_err(|why| failed(why.to_string()))?;
     let joined = match call.params.has("wan") {
         true => api.membership.wan.join(address).await,
         false => api.membership.lan.join(address).await,
     };
-    joined.map_err(|why| failed(messages::join_failed(&address.to_string(), &why.to_string())))?;
+    joined.map_err(|why| {
+        failed(messages::join_failed(
+            &address.to_string(),
+            &why.to_string(),
+        ))
+    })?;
     Ok(Reply::done())
 }
 
@@ -65,13 +83,19 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 ///
 /// Source: transcripts/agent/node.txt; Consul 2.1 documentation, "Agent HTTP API".
 pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let wan = call.params.find("wan").is_some_and(|text| parse_bool(text) != Some(false));
+    let wan = call
+        .params
+        .find("wan")
+        .is_some_and(|text| parse_bool(text) != Some(false));
     let name = call.rest_text();
     let is_pruned = call.params.has("prune");
     let (pool, wan_pool) = (&api.membership.lan, &api.membership.wan);
     let datacenter = &api.config.node.datacenter;
     let has_left_wan = wan_pool.force_leave(&name, datacenter, is_pruned).await;
-    let member = pool.members().into_iter().find(|member| *member.name == *name);
+    let member = pool
+        .members()
+        .into_iter()
+        .find(|member| *member.name == *name);
     if let Some(member) = member.filter(|_| !wan) {
         if is_server(&member) {
             remove_server(&api, &call, &name).await?;
@@ -107,20 +131,33 @@ async fn is_other_server(api: &Api, name: &str) -> bool {
 
 /// False if the catalog cannot be read, or the caller may not see the node.
 async fn is_lost(api: &Api, call: &Call, name: &str) -> bool {
-    let checks = api.cluster.read(query::node_checks(name.into()), Read::of(&call.caller)).await;
+    let checks = api
+        .cluster
+        .read(query::node_checks(name.into()), Read::of(&call.caller))
+        .await;
     checks.is_ok_and(|checks| {
-        let mut critical = checks.iter().filter(|check| check.status == CheckStatus::Critical);
+        let mut critical = checks
+            .iter()
+            .filter(|check| check.status == CheckStatus::Critical);
         critical.any(|check| check.id.as_str() == SERF_HEALTH)
     })
 }
 
 /// The leader keeps a server that runs, and needs a moment to notice that one has stopped.
 async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
-    let Some(raft_id) = raft_id(&*lookup::system(api).await?, name) else { return Ok(()) };
-    let reason = if call.params.has("prune") { LeaveReason::Pruned } else { LeaveReason::Gone };
+    let Some(raft_id) = raft_id(&*lookup::system(api).await?, name) else {
+        return Ok(());
+    };
+    let reason = if call.params.has("prune") {
+        LeaveReason::Pruned
+    } else {
+        LeaveReason::Gone
+    };
     let deadline = Instant::now() + STOP_NOTICED_TIME_MAX;
-    while matches!(operator::let_leave(api, call, raft_id, reason).await?, Outcome::Flag(false))
-        && Instant::now() < deadline
+    while matches!(
+        operator::let_leave(api, call, raft_id, reason).await?,
+        Outcome::Flag(false)
+    ) && Instant::now() < deadline
         && is_other_server(api, name).await
     {
         sleep(STOP_POLL_INTERVAL).await;
@@ -129,9 +166,17 @@ async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpErr
 }
 
 async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
-    let node = Deregister { node: name.into(), service_id: None, check_id: None };
+    let node = Deregister {
+        node: name.into(),
+        service_id: None,
+        check_id: None,
+    };
     let command = Command::Catalog(CatalogCommand::Deregister(node));
-    match api.cluster.propose(command, options::write(call, &api.config)?).await? {
+    match api
+        .cluster
+        .propose(command, options::write(call, &api.config)?)
+        .await?
+    {
         Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
         _ => Ok(()),
     }
@@ -142,7 +187,9 @@ async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError
 fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
     let left = system.left_servers.iter().map(|left| &left.server);
     let mut servers = system.servers.iter().map(|row| &**row).chain(left);
-    servers.find(|row| row.name.as_str() == name).map(|row| row.raft_id)
+    servers
+        .find(|row| row.name.as_str() == name)
+        .map(|row| row.raft_id)
 }
 
 /// The leader takes a server for stopped after three seconds of silence.

@@ -27,13 +27,19 @@ pub fn debug_config(api: &Api) -> Map<String, Value> {
     let mut shown: Value = serde_json::from_slice(DEFAULTS.as_bytes()).unwrap_or_default();
     let keys: Value = serde_json::from_slice(KEYS.as_bytes()).unwrap_or_default();
     fill_in(&mut shown, &keys, &api.config);
-    let computed = [identity(api), addresses(&api.config), definitions(&api.config)];
+    let computed = [
+        identity(api),
+        addresses(&api.config),
+        definitions(&api.config),
+    ];
     for (path, value) in computed.into_iter().flatten() {
         if let Some(place) = shown.pointer_mut(path) {
             *place = value;
         }
     }
-    let Value::Object(mut shown) = shown else { return Map::new() };
+    let Value::Object(mut shown) = shown else {
+        return Map::new();
+    };
     // Consul has no such name, so it appears only when it is set.
     if api.config.join.serves_consul_agents {
         shown.insert("ServeConsulAgents".to_owned(), true.into());
@@ -74,12 +80,21 @@ fn identity(api: &Api) -> Shown {
         GoDuration::from(span).to_string().into()
     };
     vec![
-        ("/ACLResolverSettings/Datacenter", node.datacenter.as_str().into()),
+        (
+            "/ACLResolverSettings/Datacenter",
+            node.datacenter.as_str().into(),
+        ),
         ("/ACLResolverSettings/NodeName", node.name.as_str().into()),
-        ("/Bootstrap", (role.bootstrap || role.bootstrap_expect == 1).into()),
+        (
+            "/Bootstrap",
+            (role.bootstrap || role.bootstrap_expect == 1).into(),
+        ),
         ("/BootstrapExpect", role.bootstrap_expect.into()),
         ("/BuildDate", Build::of_process().date.into()),
-        ("/ConnectEnabled", api.config.security.connect_enabled.into()),
+        (
+            "/ConnectEnabled",
+            api.config.security.connect_enabled.into(),
+        ),
         ("/ConsulRaftElectionTimeout", scaled(1000)),
         ("/ConsulRaftHeartbeatTimeout", scaled(1000)),
         ("/ConsulRaftLeaderLeaseTimeout", scaled(500)),
@@ -89,7 +104,10 @@ fn identity(api: &Api) -> Shown {
         ("/Locality", locality),
         ("/NodeID", api.membership.node_id.as_str().into()),
         ("/NodeName", node.name.as_str().into()),
-        ("/PrimaryDatacenter", node.primary_datacenter.as_str().into()),
+        (
+            "/PrimaryDatacenter",
+            node.primary_datacenter.as_str().into(),
+        ),
         ("/Revision", revision().into()),
         ("/ServerMode", role.server.into()),
         ("/SkipLeaveOnInt", role.skip_leave_on_interrupt.into()),
@@ -103,7 +121,10 @@ fn identity(api: &Api) -> Shown {
 fn addresses(config: &RuntimeConfig) -> Shown {
     let network = &config.network;
     let tcp = |addresses: &[ListenAddress]| -> Value {
-        addresses.iter().map(|address| format!("tcp://{address}")).collect()
+        addresses
+            .iter()
+            .map(|address| format!("tcp://{address}"))
+            .collect()
     };
     let urls = |address| ["tcp", "udp"].map(|kind| format!("{kind}://{address}"));
     let port = |addresses| Value::from(first_port(addresses).map_or(-1, i32::from));
@@ -112,10 +133,23 @@ fn addresses(config: &RuntimeConfig) -> Shown {
         ("/AdvertiseAddrLAN", advertise.to_string().into()),
         ("/AdvertiseAddrWAN", advertise_wan.to_string().into()),
         ("/BindAddr", network.bind.to_string().into()),
-        ("/ClientAddrs", network.client.iter().map(ToString::to_string).collect()),
+        (
+            "/ClientAddrs",
+            network.client.iter().map(ToString::to_string).collect(),
+        ),
         ("/DNSAddrs", network.dns.iter().flat_map(urls).collect()),
-        ("/DNSPort", network.dns.first().map_or(-1, |address| i32::from(address.port())).into()),
-        ("/DNSRecursors", network.recursors.iter().map(ToString::to_string).collect()),
+        (
+            "/DNSPort",
+            network
+                .dns
+                .first()
+                .map_or(-1, |address| i32::from(address.port()))
+                .into(),
+        ),
+        (
+            "/DNSRecursors",
+            network.recursors.iter().map(ToString::to_string).collect(),
+        ),
         ("/GRPCAddrs", tcp(&network.grpc)),
         ("/GRPCPort", port(&network.grpc)),
         ("/GRPCTLSAddrs", tcp(&network.grpc_tls)),
@@ -124,16 +158,20 @@ fn addresses(config: &RuntimeConfig) -> Shown {
         ("/HTTPPort", port(&network.http)),
         ("/HTTPSAddrs", tcp(&network.https)),
         ("/HTTPSPort", port(&network.https)),
-        ("/RPCAdvertiseAddr", format!("tcp://{advertise}:{}", network.server.port()).into()),
+        (
+            "/RPCAdvertiseAddr",
+            format!("tcp://{advertise}:{}", network.server.port()).into(),
+        ),
         ("/RPCBindAddr", format!("tcp://{}", network.server).into()),
         ("/ServerPort", network.server.port().into()),
         ("/TaggedAddresses", json!(tagged_addresses(config))),
     ];
     let lan_paths = ["/SerfAdvertiseAddrLAN", "/SerfBindAddrLAN", "/SerfPortLAN"];
     let wan_paths = ["/SerfAdvertiseAddrWAN", "/SerfBindAddrWAN", "/SerfPortWAN"];
-    for (gossip, reached_at, [advertised, bound, port]) in
-        [(network.serf_lan, advertise, lan_paths), (network.serf_wan, advertise_wan, wan_paths)]
-    {
+    for (gossip, reached_at, [advertised, bound, port]) in [
+        (network.serf_lan, advertise, lan_paths),
+        (network.serf_wan, advertise_wan, wan_paths),
+    ] {
         let number = gossip.map_or(-1, |address| i32::from(address.port()));
         shown.push((advertised, format!("tcp://{reached_at}:{number}").into()));
         let url = gossip.map(|address| format!("tcp://{address}"));
@@ -146,9 +184,18 @@ fn addresses(config: &RuntimeConfig) -> Shown {
 /// Values with a form of their own.
 fn definitions(config: &RuntimeConfig) -> Shown {
     let declared = config.declared.expose();
-    let services: Vec<_> = declared.services.iter().map(|service| &service.definition).collect();
+    let services: Vec<_> = declared
+        .services
+        .iter()
+        .map(|service| &service.definition)
+        .collect();
     let filter = |sign: char| -> Value {
-        config.telemetry.prefix_filter.iter().filter_map(|rule| rule.strip_prefix(sign)).collect()
+        config
+            .telemetry
+            .prefix_filter
+            .iter()
+            .filter_map(|rule| rule.strip_prefix(sign))
+            .collect()
     };
     let raw = |key: &str| config.settings.get::<Value>(key);
     let suites = |block: &str| -> Value {
@@ -162,12 +209,17 @@ fn definitions(config: &RuntimeConfig) -> Shown {
         Some("enforcing") => 2,
         _ => 0,
     };
-    let segment_mb = raw("raft_logstore.wal.segment_size_mb").as_u64().unwrap_or_default();
+    let segment_mb = raw("raft_logstore.wal.segment_size_mb")
+        .as_u64()
+        .unwrap_or_default();
     let mut shown = vec![
         ("/Checks", hidden(&declared.checks)),
         ("/DNSAltDomain", config.dns.alt_domain.as_str().into()),
         ("/DNSDomain", config.dns.domain.as_str().into()),
-        ("/RaftLogStoreConfig/WAL/SegmentSize", (segment_mb << 20).into()),
+        (
+            "/RaftLogStoreConfig/WAL/SegmentSize",
+            (segment_mb << 20).into(),
+        ),
         ("/RequestLimitsMode", mode.into()),
         ("/Services", hidden(&services)),
         ("/TLS/Domain", config.dns.domain.as_str().into()),
@@ -175,13 +227,19 @@ fn definitions(config: &RuntimeConfig) -> Shown {
         ("/TLS/HTTPS/CipherSuites", suites("https")),
         ("/TLS/InternalRPC/CipherSuites", suites("internal_rpc")),
         ("/Telemetry/AllowedPrefixes", filter('+')),
-        ("/UIConfig/ContentPath", config.ui.content_path.as_str().into()),
+        (
+            "/UIConfig/ContentPath",
+            config.ui.content_path.as_str().into(),
+        ),
         ("/Watches", hidden(config.watches.expose())),
     ];
     for (path, key) in [
         ("/ConfigEntryBootstrap", "config_entries.bootstrap"),
         ("/ConnectCAConfig", "connect.ca_config"),
-        ("/UIConfig/MetricsProxy/AddHeaders", "ui_config.metrics_proxy.add_headers"),
+        (
+            "/UIConfig/MetricsProxy/AddHeaders",
+            "ui_config.metrics_proxy.add_headers",
+        ),
     ] {
         shown.extend(setting(&config.settings, key).map(|value| (path, value)));
     }

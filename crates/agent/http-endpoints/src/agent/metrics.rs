@@ -26,7 +26,11 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return Ok(Reply::json(&telemetry.summary(), api.layout(&call.params)));
     }
     match telemetry.prometheus() {
-        Some(text) => Ok(Reply::bytes(StatusCode::OK, TYPE_PROMETHEUS, Bytes::from(text))),
+        Some(text) => Ok(Reply::bytes(
+            StatusCode::OK,
+            TYPE_PROMETHEUS,
+            Bytes::from(text),
+        )),
         None => Ok(Reply::done().with_text(REASON, messages::PROMETHEUS_OFF)),
     }
 }
@@ -49,7 +53,10 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
         Some((Bytes::from(part), (intervals, telemetry, place)))
     });
-    Ok(Reply::streaming(TYPE_JSON_UTF8, parts.take_until(access::stream_denied(api, call.caller))))
+    Ok(Reply::streaming(
+        TYPE_JSON_UTF8,
+        parts.take_until(access::stream_denied(api, call.caller)),
+    ))
 }
 
 /// True if the parameter or the Accept header selects the Prometheus text format.
@@ -60,7 +67,10 @@ fn wants_prometheus(call: &Call) -> bool {
 }
 
 fn accepts_prometheus(headers: &HeaderMap) -> bool {
-    let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let values = headers
+        .get_all(ACCEPT)
+        .iter()
+        .filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|kind| {
         let mut parts = kind.split(';').map(str::trim);
         match parts.next().unwrap_or_default() {

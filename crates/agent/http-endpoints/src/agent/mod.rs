@@ -39,7 +39,12 @@ const STATS: &str = include_str!("stats.json");
 /// The commit of this program. Consul always has one in these fields.
 fn revision() -> String {
     let Build { revision, .. } = Build::of_process();
-    if revision.is_empty() { "tribune" } else { revision }.to_owned()
+    if revision.is_empty() {
+        "tribune"
+    } else {
+        revision
+    }
+    .to_owned()
 }
 
 /// Nomad runs the image of the first one. The tests run that version too.
@@ -50,14 +55,21 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let members = api.membership.lan.members();
     let own_member = members.iter().find(|member| *member.name == *node.name);
     let envoys = ENVOY_VERSIONS.map(str::to_owned).to_vec();
-    let is_open =
-        |it: &&_| api.monitoring.grpc_addresses.get().is_none_or(|open| open.contains(it));
+    let is_open = |it: &&_| {
+        api.monitoring
+            .grpc_addresses
+            .get()
+            .is_none_or(|open| open.contains(it))
+    };
     let port = |all: &[_]| {
         first_port(&Vec::from_iter(all.iter().filter(is_open).cloned())).map_or(-1, i32::from)
     };
     let mut stats = stats(&api, &members);
     if let Some(cause) = api.why_no_leader().await {
-        stats.entry("consul".to_owned()).or_default().insert("no_leader".to_owned(), cause);
+        stats
+            .entry("consul".to_owned())
+            .or_default()
+            .insert("no_leader".to_owned(), cause);
     }
     let answer = wire::Self_ {
         config: wire::SelfConfig {
@@ -79,7 +91,10 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         xds: Some(wire::SelfXds {
             supported_proxies: [("envoy".to_owned(), envoys)].into_iter().collect_map(),
             port: port(&network.grpc),
-            ports: wire::XdsPorts { plaintext: port(&network.grpc), tls: port(&network.grpc_tls) },
+            ports: wire::XdsPorts {
+                plaintext: port(&network.grpc),
+                tls: port(&network.grpc_tls),
+            },
         }),
     };
     Ok(Reply::json(&answer, api.layout(&call.params)))
@@ -88,35 +103,62 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// What the load balancers of this agent do. Consul has no such route.
 pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let balancers = &api.monitoring.load_balancers;
-    let rows =
-        if call.params.is_on("listeners") { balancers.listeners() } else { balancers.status() };
+    let rows = if call.params.is_on("listeners") {
+        balancers.listeners()
+    } else {
+        balancers.status()
+    };
     Ok(Reply::json(&rows, api.layout(&call.params)))
 }
 
 /// The table of each front door of this agent. Consul has no such route.
 pub async fn balancer_routes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    Ok(Reply::json(&api.monitoring.load_balancers.routes(&call.params)?, api.layout(&call.params)))
+    Ok(Reply::json(
+        &api.monitoring.load_balancers.routes(&call.params)?,
+        api.layout(&call.params),
+    ))
 }
 
 /// What this agent's front doors would do with a request. Consul has no such route.
 pub async fn why_url(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    Ok(Reply::json(&api.monitoring.load_balancers.explain(&call.params)?, api.layout(&call.params)))
+    Ok(Reply::json(
+        &api.monitoring.load_balancers.explain(&call.params)?,
+        api.layout(&call.params),
+    ))
 }
 
 /// The coordinate of a node that has measured no distances.
 fn origin() -> Coordinate {
-    Coordinate { vec: vec![0.0; 8], error: 1.5, adjustment: 0.0, height: 1e-5 }
+    Coordinate {
+        vec: vec![0.0; 8],
+        error: 1.5,
+        adjustment: 0.0,
+        height: 1e-5,
+    }
 }
 
 fn member(known: &Member) -> wire::Member {
-    let [protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur] =
-        known.versions;
+    let [
+        protocol_min,
+        protocol_max,
+        protocol_cur,
+        delegate_min,
+        delegate_max,
+        delegate_cur,
+    ] = known.versions;
     // Programs see the tags that Consul's agents have.
-    let tags = known.tags.iter().filter(|(name, _)| !agents::is_own_tag(name));
+    let tags = known
+        .tags
+        .iter()
+        .filter(|(name, _)| !agents::is_own_tag(name));
     // For them, a server is a server even if it does not offer itself to Consul's agents.
     let is_server_role = |name| name == agents::ROLE && agents::is_server(known);
     let tags = tags.map(|(name, value)| {
-        let value = if is_server_role(name) { agents::ROLE_SERVER } else { value };
+        let value = if is_server_role(name) {
+            agents::ROLE_SERVER
+        } else {
+            value
+        };
         (name.to_owned(), value.to_owned())
     });
     wire::Member {
@@ -139,7 +181,10 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
     let mut stats: BTreeMap<String, TextMap> =
         serde_json::from_slice(STATS.as_bytes()).unwrap_or_default();
     let mut put = |part: &str, name: &str, value: String| {
-        stats.entry(part.to_owned()).or_default().insert(name.to_owned(), value);
+        stats
+            .entry(part.to_owned())
+            .or_default()
+            .insert(name.to_owned(), value);
     };
     let checks = api.local.as_ref().map(Local::checks).unwrap_or_default();
     let services = api.local.as_ref().map(Local::services).unwrap_or_default();
@@ -148,37 +193,82 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
     put("agent", "check_ttls", of_kind("ttl").to_string());
     put("agent", "checks", checks.len().to_string());
     put("agent", "services", services.len().to_string());
-    let (version, prerelease) = CONSUL_VERSION.split_once('-').unwrap_or((CONSUL_VERSION, ""));
+    let (version, prerelease) = CONSUL_VERSION
+        .split_once('-')
+        .unwrap_or((CONSUL_VERSION, ""));
     put("build", "prerelease", prerelease.to_owned());
     put("build", "revision", revision());
     put("build", "version", version.to_owned());
     let status = api.cluster.status();
-    let acl = if api.config.security.acl_enabled { "enabled" } else { "disabled" };
+    let acl = if api.config.security.acl_enabled {
+        "enabled"
+    } else {
+        "disabled"
+    };
     put("consul", "acl", acl.to_owned());
     put("consul", "bootstrap", (status.peers.len() == 1).to_string());
     put("consul", "leader", status.is_leader.to_string());
-    put("consul", "leader_addr", status.leader.clone().unwrap_or_default());
+    put(
+        "consul",
+        "leader_addr",
+        status.leader.clone().unwrap_or_default(),
+    );
     put("consul", "server", api.config.role.server.to_string());
-    let contact_ms = if status.is_leader { 0 } else { status.last_contact_ms };
+    let contact_ms = if status.is_leader {
+        0
+    } else {
+        status.last_contact_ms
+    };
     put("raft", "applied_index", status.applied.to_string());
     put("raft", "commit_index", status.committed.to_string());
     put("raft", "last_contact", format!("{contact_ms}ms"));
     put("raft", "last_log_index", status.last.to_string());
     put("raft", "last_log_term", status.term.to_string());
-    put("raft", "last_snapshot_index", status.newest_snapshot.0.to_string());
-    put("raft", "last_snapshot_term", status.newest_snapshot.1.to_string());
+    put(
+        "raft",
+        "last_snapshot_index",
+        status.newest_snapshot.0.to_string(),
+    );
+    put(
+        "raft",
+        "last_snapshot_term",
+        status.newest_snapshot.1.to_string(),
+    );
     put("raft", "latest_configuration", status.peers.join(","));
-    put("raft", "num_peers", status.peers.len().saturating_sub(1).to_string());
-    put("raft", "state", if status.is_leader { "Leader" } else { "Follower" }.to_owned());
+    put(
+        "raft",
+        "num_peers",
+        status.peers.len().saturating_sub(1).to_string(),
+    );
+    put(
+        "raft",
+        "state",
+        if status.is_leader {
+            "Leader"
+        } else {
+            "Follower"
+        }
+        .to_owned(),
+    );
     put("raft", "term", status.term.to_string());
-    let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).to_string();
+    let cpus = std::thread::available_parallelism()
+        .map_or(1, std::num::NonZero::get)
+        .to_string();
     put("runtime", "arch", std::env::consts::ARCH.to_owned());
     put("runtime", "cpu_count", cpus.clone());
     put("runtime", "max_procs", cpus);
     put("runtime", "os", std::env::consts::OS.to_owned());
     let encrypted = api.membership.lan.has_key() || !api.config.encrypt.expose().is_empty();
-    for (pool, members) in [("serf_lan", members), ("serf_wan", &api.membership.wan.members())] {
-        let with = |status| members.iter().filter(|member| member.status == status).count();
+    for (pool, members) in [
+        ("serf_lan", members),
+        ("serf_wan", &api.membership.wan.members()),
+    ] {
+        let with = |status| {
+            members
+                .iter()
+                .filter(|member| member.status == status)
+                .count()
+        };
         put(pool, "encrypted", encrypted.to_string());
         put(pool, "failed", with(MemberStatus::Failed).to_string());
         put(pool, "left", with(MemberStatus::Left).to_string());
@@ -201,14 +291,21 @@ pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     let filter = filter(&call, &MEMBER)?;
 
-    let members = if wan { api.membership.wan.members() } else { api.membership.lan.members() };
+    let members = if wan {
+        api.membership.wan.members()
+    } else {
+        api.membership.lan.members()
+    };
     let rights = access::rights(&api, &call.caller).await?;
     rights.count(Resource::Node.read("").and_below());
     let visible = RowFilter::new(&rights);
     let mut members: Vec<_> = members.iter().map(member).collect();
     members.retain(|member| visible.shows(Resource::Node, &member.name));
     let members: Vec<_> = matching(filter, members, Clone::clone)?;
-    Ok(mark_filtered(Reply::json(&members, api.layout(&call.params)), visible.is_filtered()))
+    Ok(mark_filtered(
+        Reply::json(&members, api.layout(&call.params)),
+        visible.is_filtered(),
+    ))
 }
 
 pub async fn version(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -223,8 +320,16 @@ pub async fn version(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Information on the host.
 pub async fn host(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let path = api.config.role.data_dir.clone().unwrap_or_else(|| PathBuf::from("/"));
+    let path = api
+        .config
+        .role
+        .data_dir
+        .clone()
+        .unwrap_or_else(|| PathBuf::from("/"));
     // Reading /proc may take long on a host with many processes.
-    let found = api.long_work.run(async move { tribune_os::machine::collect(&path) }).await?;
+    let found = api
+        .long_work
+        .run(async move { tribune_os::machine::collect(&path) })
+        .await?;
     Ok(Reply::json(&found, api.layout(&call.params)))
 }

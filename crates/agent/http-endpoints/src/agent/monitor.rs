@@ -30,5 +30,8 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         };
         Some((line, (listening, place)))
     });
-    Ok(Reply::streaming(TYPE_TEXT, lines.take_until(access::stream_denied(api, call.caller))))
+    Ok(Reply::streaming(
+        TYPE_TEXT,
+        lines.take_until(access::stream_denied(api, call.caller)),
+    ))
 }

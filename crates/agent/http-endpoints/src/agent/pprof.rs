@@ -32,23 +32,41 @@ pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return Ok(Reply::status(StatusCode::NOT_FOUND));
     }
     let slot = api.lifecycle.open_stream(call.transfer.client);
-    let answer = slot.ended.run_until_cancelled(answer(api.clone(), call)).await;
-    answer
-        .unwrap_or(Err(HttpError::busy("the agent is stopping, or too many profiles are running")))
+    let answer = slot
+        .ended
+        .run_until_cancelled(answer(api.clone(), call))
+        .await;
+    answer.unwrap_or(Err(HttpError::busy(
+        "the agent is stopping, or too many profiles are running",
+    )))
 }
 
 async fn answer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let seconds = call.params.get("seconds").parse().ok().filter(|seconds| *seconds > 0);
+    let seconds = call
+        .params
+        .get("seconds")
+        .parse()
+        .ok()
+        .filter(|seconds| *seconds > 0);
     let duration = |default| match Duration::from_secs(seconds.unwrap_or(default)) {
         time if time <= PROFILE_TIME_MAX => Ok(time),
-        _ => Err(HttpError::bad(format!("a profile can last at most {PROFILE_TIME_MAX:?}"))),
+        _ => Err(HttpError::bad(format!(
+            "a profile can last at most {PROFILE_TIME_MAX:?}"
+        ))),
     };
     let profile = match call.rest.as_slice() {
         b"" => return Ok(Reply::text(StatusCode::OK, INDEX)),
         b"cmdline" => return Ok(Reply::text(StatusCode::OK, command_line())),
-        b"trace" => return Ok(Reply::json(&threads::trace(duration(1)?).await?, Layout::Compact)),
+        b"trace" => {
+            return Ok(Reply::json(
+                &threads::trace(duration(1)?).await?,
+                Layout::Compact,
+            ));
+        }
         b"profile" => cpu::profile(duration(30)?).await?,
-        b"heap" | b"allocs" => spawn_blocking(move || heap(&api)).await.map_err(io::Error::from)?,
+        b"heap" | b"allocs" => spawn_blocking(move || heap(&api))
+            .await
+            .map_err(io::Error::from)?,
         b"goroutine" | b"threadcreate" => threads::profile()?,
         _ => return Err(HttpError::new(StatusCode::NOT_FOUND, "Unknown profile\n")),
     };
@@ -68,7 +86,11 @@ fn heap(api: &Api) -> Profile {
     ];
     let all = api.cluster.memory_use().into_iter().chain(of_api);
     let samples = all.map(|(name, group, bytes)| (vec![name.into(), group.into()], bytes as u64));
-    Profile { kind: ("inuse_space", "bytes"), duration: Duration::ZERO, samples: samples.collect() }
+    Profile {
+        kind: ("inuse_space", "bytes"),
+        duration: Duration::ZERO,
+        samples: samples.collect(),
+    }
 }
 
 /// Values may be keys and passwords.
@@ -77,7 +99,9 @@ fn command_line() -> String {
     let words = std::env::args_os().enumerate().filter_map(|(at, word)| {
         let word = word.to_string_lossy();
         let name = word.split('=').next()?;
-        let is_flag = flags.iter().any(|flag| flag.name == name.trim_start_matches('-'));
+        let is_flag = flags
+            .iter()
+            .any(|flag| flag.name == name.trim_start_matches('-'));
         (at < 2 || is_flag).then(|| name.to_owned())
     });
     words.collect::<Vec<_>>().join("\0")

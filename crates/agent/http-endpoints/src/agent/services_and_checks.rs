@@ -45,7 +45,9 @@ pub const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 /// The agent's own services and checks, for a call that names no namespace or partition.
 fn local<'a>(api: &'a Api, call: &Call) -> Result<&'a Local, HttpError> {
     options::refuse_tenancy(call)?;
-    api.local.as_ref().ok_or_else(|| HttpError::not_yet("the agent's own services and checks"))
+    api.local
+        .as_ref()
+        .ok_or_else(|| HttpError::not_yet("the agent's own services and checks"))
 }
 
 /// With `consistent`, a change of the token counts at once, and not after `acl.token_ttl`.
@@ -59,10 +61,13 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     renew_rights_if_asked(&api, &call).await;
     let rights = access::rights(&api, &call.caller).await?;
     let (services, visible) = (local(&api, &call)?.services(), RowFilter::new(&rights));
-    let services =
-        services.into_iter().filter(|(_, row)| visible.uses(Resource::Service, &row.service));
+    let services = services
+        .into_iter()
+        .filter(|(_, row)| visible.uses(Resource::Service, &row.service));
     let shown = |row: &ServiceRow| agent_service(row, &api.config.node.datacenter);
-    let rows = matching(filter(&call, &NODE_SERVICE)?, services, |(_, row)| shown(row))?;
+    let rows = matching(filter(&call, &NODE_SERVICE)?, services, |(_, row)| {
+        shown(row)
+    })?;
     let reply = Reply::json(&ById(rows, shown), api.layout(&call.params));
     Ok(mark_filtered(reply, visible.is_filtered()))
 }
@@ -70,8 +75,12 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let rights = access::rights(&api, &call.caller).await?;
     let (checks, visible) = (local(&api, &call)?.checks(), RowFilter::new(&rights));
-    let checks = checks.into_iter().filter(|(_, row)| visible.uses_check(row));
-    let rows = matching(filter_of_checks(&call)?, checks, |(_, row)| convert::check(row))?;
+    let checks = checks
+        .into_iter()
+        .filter(|(_, row)| visible.uses_check(row));
+    let rows = matching(filter_of_checks(&call)?, checks, |(_, row)| {
+        convert::check(row)
+    })?;
     let reply = Reply::json(&ById(rows, convert::check), api.layout(&call.params));
     Ok(mark_filtered(reply, visible.is_filtered()))
 }
@@ -106,11 +115,23 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let new_defaults = proxy::add_defaults(&api, &call.caller, &rights, &mut shown).await;
         let hash = content_hash(&shown);
         let is_known = hash == call.params.get("hash");
-        let new_rights = Box::pin(access::rights_change(api.clone(), call.caller.clone(), rights));
+        let new_rights = Box::pin(access::rights_change(
+            api.clone(),
+            call.caller.clone(),
+            rights,
+        ));
         let other_change =
             async { drop(futures_util::future::select(new_rights, new_defaults).await) };
-        if !is_known || !api.lifecycle.changed(deadline, &mut changes, other_change).await {
-            let shown = AgentService { content_hash: hash, ..shown };
+        if !is_known
+            || !api
+                .lifecycle
+                .changed(deadline, &mut changes, other_change)
+                .await
+        {
+            let shown = AgentService {
+                content_hash: hash,
+                ..shown
+            };
             let reply = Reply::json(&shown, api.layout(&call.params));
             return Ok(reply.with_text(CONTENT_HASH, &shown.content_hash));
         }
@@ -119,14 +140,22 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let local = local(&api, &call)?;
-    let replace = matches!(call.params.find("replace-existing-checks"), Some("" | "true"));
+    let replace = matches!(
+        call.params.find("replace-existing-checks"),
+        Some("" | "true")
+    );
     let mut definition: ServiceDefinition = json_body(call.body, BODY_BYTES_MAX).await?;
     call.notes.name("service", &definition.name);
-    definition.token = sync_token(&api, &call.caller, &definition.token).expose().to_owned();
+    definition.token = sync_token(&api, &call.caller, &definition.token)
+        .expose()
+        .to_owned();
     let (name, tags) = (definition.name.clone(), definition.tags.clone());
     let proxy_warnings = tribune_mesh_rules::warnings::of_service(&definition).join("; ");
     let definition = Box::new(definition);
-    let request = Request::RegisterService { definition, replace_existing_checks: replace };
+    let request = Request::RegisterService {
+        definition,
+        replace_existing_checks: replace,
+    };
     change(&api, (&call.caller, &call.notes), local, request).await?;
     names::warn_of_service(&name, &tags.unwrap_or_default());
     if proxy_warnings.is_empty() {
@@ -159,27 +188,49 @@ async fn change(
 
 /// The token that writes a registration to the catalog. The default one is not kept: it may change.
 fn sync_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
-    if *caller == api.security.access.default_token() { in_body.into() } else { caller.clone() }
+    if *caller == api.security.access.default_token() {
+        in_body.into()
+    } else {
+        caller.clone()
+    }
 }
 
 pub async fn deregister_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.rest_text().into();
-    change(&api, (&call.caller, &call.notes), local(&api, &call)?, Request::DeregisterService(id))
-        .await
+    change(
+        &api,
+        (&call.caller, &call.notes),
+        local(&api, &call)?,
+        Request::DeregisterService(id),
+    )
+    .await
 }
 
 pub async fn register_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let local = local(&api, &call)?;
     let mut check: CheckRegistration = json_body(call.body, BODY_BYTES_MAX).await?;
     call.notes.name("check", &check.name);
-    check.token = sync_token(&api, &call.caller, &check.token).expose().to_owned();
-    change(&api, (&call.caller, &call.notes), local, Request::RegisterCheck(Box::new(check))).await
+    check.token = sync_token(&api, &call.caller, &check.token)
+        .expose()
+        .to_owned();
+    change(
+        &api,
+        (&call.caller, &call.notes),
+        local,
+        Request::RegisterCheck(Box::new(check)),
+    )
+    .await
 }
 
 pub async fn deregister_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.rest_text().into();
-    change(&api, (&call.caller, &call.notes), local(&api, &call)?, Request::DeregisterCheck(id))
-        .await
+    change(
+        &api,
+        (&call.caller, &call.notes),
+        local(&api, &call)?,
+        Request::DeregisterCheck(id),
+    )
+    .await
 }
 
 pub async fn pass(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -196,7 +247,11 @@ pub async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 async fn note(api: &Api, call: &Call, status: CheckStatus) -> Result<Reply, HttpError> {
     let (check, output) = (call.rest_text().into(), call.params.get("note").to_owned());
-    let request = Request::UpdateTtl(TtlUpdate { check, status, output });
+    let request = Request::UpdateTtl(TtlUpdate {
+        check,
+        status,
+        output,
+    });
     change(api, (&call.caller, &call.notes), local(api, call)?, request).await
 }
 
@@ -209,7 +264,11 @@ pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         &api,
         (&call.caller, &call.notes),
         local,
-        Request::UpdateTtl(TtlUpdate { check, status, output }),
+        Request::UpdateTtl(TtlUpdate {
+            check,
+            status,
+            output,
+        }),
     )
     .await
 }
@@ -236,7 +295,12 @@ async fn maintain(
         api,
         (&call.caller, &call.notes),
         local,
-        Request::Maintain { service, enable, reason, token },
+        Request::Maintain {
+            service,
+            enable,
+            reason,
+            token,
+        },
     )
     .await
 }
@@ -260,8 +324,16 @@ pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
         return Ok(print(&api, &call, Ok(&found.aggregated_status), &found));
     }
     let aggregated_status = STATUS_CRITICAL.to_owned();
-    let missing = AgentServiceHealth { aggregated_status, ..AgentServiceHealth::default() };
-    Ok(print(&api, &call, Err(format!("ServiceId {id} not found")), &missing))
+    let missing = AgentServiceHealth {
+        aggregated_status,
+        ..AgentServiceHealth::default()
+    };
+    Ok(print(
+        &api,
+        &call,
+        Err(format!("ServiceId {id} not found")),
+        &missing,
+    ))
 }
 
 /// The health of all own instances of a service; the worst one determines the status. Each instance
@@ -269,16 +341,22 @@ pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
 pub async fn health_by_name(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let local = local(&api, &call)?;
     let name = call.rest_text();
-    let instances = local.services_where(|service| service.service.as_str() == name).into_iter();
+    let instances = local
+        .services_where(|service| service.service.as_str() == name)
+        .into_iter();
     let local_checks = local.checks_by_service();
     let instances =
         instances.map(|service| (local_checks.concerning(service.id.as_str()), service));
     let instances: Vec<(Vec<Arc<CheckRow>>, Arc<ServiceRow>)> = instances.collect();
     let checks = instances.iter().flat_map(|(checks, _)| checks);
-    let bytes = checks.map(|check| check_bytes(&check.output, &check.notes)).sum();
+    let bytes = checks
+        .map(|check| check_bytes(&check.output, &check.notes))
+        .sum();
     let (handle, transfer) = (api.clone(), call.transfer.clone());
     let work = async move {
-        let found = instances.iter().map(|(checks, service)| health(&api, checks, service));
+        let found = instances
+            .iter()
+            .map(|(checks, service)| health(&api, checks, service));
         let found: Vec<AgentServiceHealth> = found.collect();
         let states = found.iter().map(|health| health.aggregated_status.as_str());
         let worst = states.max_by_key(|status| severity(status));
@@ -295,12 +373,18 @@ pub fn check_bytes(output: &str, notes: &str) -> usize {
 }
 
 fn health(api: &Api, checks: &[Arc<CheckRow>], service: &ServiceRow) -> AgentServiceHealth {
-    let worst = checks.iter().map(|check| status_of(check)).max_by_key(|status| severity(status));
+    let worst = checks
+        .iter()
+        .map(|check| status_of(check))
+        .max_by_key(|status| severity(status));
     AgentServiceHealth {
         aggregated_status: worst.unwrap_or(STATUS_PASSING).to_owned(),
         service: Some(agent_service(service, &api.config.node.datacenter)),
         checks: Some(
-            checks.iter().map(|check| AgentCheck::from(HealthCheck::from(&**check))).collect(),
+            checks
+                .iter()
+                .map(|check| AgentCheck::from(HealthCheck::from(&**check)))
+                .collect(),
         ),
     }
 }
@@ -341,7 +425,10 @@ fn print<T: Serialize>(api: &Api, call: &Call, status: Result<&str, String>, fou
         Ok(status) => (status_code(status), *status, TYPE_PLAIN),
         Err(missing) => (StatusCode::NOT_FOUND, missing.as_str(), TYPE_TEXT),
     };
-    let accepts_text = call.headers.get(ACCEPT).is_some_and(|accept| accept == "text/plain");
+    let accepts_text = call
+        .headers
+        .get(ACCEPT)
+        .is_some_and(|accept| accept == "text/plain");
     let mut reply = if call.params.get("format") == "text" || accepts_text {
         Reply::bytes(code, plain, reason.to_owned().into())
     } else {

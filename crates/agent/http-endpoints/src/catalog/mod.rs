@@ -43,10 +43,26 @@ const LIST_VIEW: usize = 1;
 /// Requests do not share this form.
 const UNSHARED_VIEW: usize = FORMS;
 
-const NODES: ReadSpec = ReadSpec { filter: Some(&NODE), node_meta: true, near: true };
-const SERVICES: ReadSpec = ReadSpec { filter: Some(&SERVICE_NODE), node_meta: true, near: false };
-const INSTANCES: ReadSpec = ReadSpec { filter: Some(&SERVICE_NODE), node_meta: true, near: true };
-const OF_NODE: ReadSpec = ReadSpec { filter: Some(&NODE_SERVICE), node_meta: false, near: false };
+const NODES: ReadSpec = ReadSpec {
+    filter: Some(&NODE),
+    node_meta: true,
+    near: true,
+};
+const SERVICES: ReadSpec = ReadSpec {
+    filter: Some(&SERVICE_NODE),
+    node_meta: true,
+    near: false,
+};
+const INSTANCES: ReadSpec = ReadSpec {
+    filter: Some(&SERVICE_NODE),
+    node_meta: true,
+    near: true,
+};
+const OF_NODE: ReadSpec = ReadSpec {
+    filter: Some(&NODE_SERVICE),
+    node_meta: false,
+    near: false,
+};
 
 /// This datacenter first, and then the nearest.
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -67,7 +83,10 @@ pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let read = Read::begin(&api, &call, query::services(), SERVICES)?.from_agent_view();
     let render = |found: &BTreeMap<ServiceName, Vec<String>>| -> BTreeMap<String, Vec<String>> {
-        found.iter().map(|(name, tags)| (name.to_string(), tags.clone())).collect_map()
+        found
+            .iter()
+            .map(|(name, tags)| (name.to_string(), tags.clone()))
+            .collect_map()
     };
     read.one(CATALOG_VIEW, render).await
 }
@@ -79,11 +98,18 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// The endpoints of a service in the mesh.
 pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // A caller without the right to the service learns nothing of its proxies.
-    let rights = api.cluster.rights(call.caller.clone(), Consistency::Stale).await?;
+    let rights = api
+        .cluster
+        .rights(call.caller.clone(), Consistency::Stale)
+        .await?;
     if !call.rest.is_empty() && !rights.allows(Resource::Service.read(&*call.rest_text())) {
         let effective = Some(Options::parse(&call, &api.config)?.read.consistency);
         let nothing = Reply::json(&[(); 0], api.layout(&call.params));
-        return Ok(Meta { effective, ..Meta::unread() }.put(nothing));
+        return Ok(Meta {
+            effective,
+            ..Meta::unread()
+        }
+        .put(nothing));
     }
     instances(&api, &call, true).await
 }
@@ -108,7 +134,12 @@ pub fn tags_of(call: &Call) -> Result<Vec<String>, HttpError> {
 /// 400 without a name.
 pub fn service_read(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
     let service = call.rest_or(messages::MISSING_SERVICE_NAME)?;
-    Ok(ServiceRead { service: service.into(), tags: tags_of(call)?, passing: false, connect })
+    Ok(ServiceRead {
+        service: service.into(),
+        tags: tags_of(call)?,
+        passing: false,
+        connect,
+    })
 }
 
 pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -128,12 +159,17 @@ pub async fn node_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
     let read = Read::begin(&api, &call, query::node(node_name(&call)?), OF_NODE)?;
     let is_filtered = read.query.filter.is_some();
     let render = |found: &query::NodeServices| -> NodeServiceList {
-        let Some((node, services)) = found else { return NodeServiceList::default() };
+        let Some((node, services)) = found else {
+            return NodeServiceList::default();
+        };
         let listed: Vec<_> = services.iter().map(|row| convert::service(row)).collect();
         // With a filter, an empty list is `[]`, not `null`. Source: recordings random/catalog9,
         // catalog10.
         let services = (is_filtered || !listed.is_empty()).then_some(listed);
-        NodeServiceList { node: Some(node.as_ref().into()), services }
+        NodeServiceList {
+            node: Some(node.as_ref().into()),
+            services,
+        }
     };
     read.one(LIST_VIEW, render).await
 }
@@ -229,7 +265,17 @@ impl<'a, T: Default> Read<'a, T> {
         let options = Options::parse(call, &api.config)?;
         let query = spec.query(api, call, &options, what)?;
         let (is_streamed, cached) = (false, Cached::No);
-        Ok(Read { api, call, options, query, rows, is_streamed, cached, has_mode: true, spec })
+        Ok(Read {
+            api,
+            call,
+            options,
+            query,
+            rows,
+            is_streamed,
+            cached,
+            has_mode: true,
+            spec,
+        })
     }
 
     /// For an endpoint that a Consul agent can answer from its cache.
@@ -237,7 +283,11 @@ impl<'a, T: Default> Read<'a, T> {
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {
             // A streaming cache is never too old.
-            let read = (self.spec.filter.map(|model| model.name), &self.query, &self.call.caller);
+            let read = (
+                self.spec.filter.map(|model| model.name),
+                &self.query,
+                &self.call.caller,
+            );
             self.cached = self.api.caches.reads.note(&read, false);
         }
         self
@@ -246,7 +296,10 @@ impl<'a, T: Default> Read<'a, T> {
     /// For an endpoint without the header of the consistency mode.
     #[must_use]
     pub fn without_mode(self) -> Self {
-        Read { has_mode: false, ..self }
+        Read {
+            has_mode: false,
+            ..self
+        }
     }
 
     /// The answer as a list of rows. A long one is encoded on the threads for long work, unless
@@ -263,11 +316,16 @@ impl<'a, T: Default> Read<'a, T> {
         let (view, layout) = (self.view(view), self.api.layout(&self.call.params));
         let pieces = match shared.is_encoded(plain_form(view, layout)) {
             true => Vec::new(),
-            false => {
-                self.with_rows(&shared, |rows| rows.as_ref().iter().cloned().map(piece).collect())
-            }
+            false => self.with_rows(&shared, |rows| {
+                rows.as_ref().iter().cloned().map(piece).collect()
+            }),
         };
-        let list = List { shared: shared.clone(), view, layout, pieces };
+        let list = List {
+            shared: shared.clone(),
+            view,
+            layout,
+            pieces,
+        };
         let reply = list.reply(self.api, &self.call.transfer).await?;
         Ok(self.finish(&shared, reply))
     }
@@ -291,14 +349,26 @@ impl<'a, T: Default> Read<'a, T> {
 
     /// All endpoints have the same query for rows that never exist, but not the same empty answer.
     fn view(&self, view: usize) -> usize {
-        if self.query.what == Catalog::Nothing { UNSHARED_VIEW } else { view }
+        if self.query.what == Catalog::Nothing {
+            UNSHARED_VIEW
+        } else {
+            view
+        }
     }
 
     fn finish(&self, shared: &SharedAnswer, reply: Reply) -> Reply {
         let effective = self.has_mode.then_some(self.options.read.consistency);
         let meta = self.api.meta(shared, &self.options);
-        let meta = Meta { effective, is_streamed: self.is_streamed, ..meta };
-        let age_s = if meta.known_leader { 0 } else { meta.last_contact_ms / 1000 };
+        let meta = Meta {
+            effective,
+            is_streamed: self.is_streamed,
+            ..meta
+        };
+        let age_s = if meta.known_leader {
+            0
+        } else {
+            meta.last_contact_ms / 1000
+        };
         self.cached.put(meta.put(reply), age_s)
     }
 }
@@ -343,15 +413,26 @@ impl List {
             return self.encode(api, transfer);
         }
         let (own_api, transfer) = (api.clone(), transfer.clone());
-        api.long_work.run(async move { self.encode(&own_api, &transfer) }).await?
+        api.long_work
+            .run(async move { self.encode(&own_api, &transfer) })
+            .await?
     }
 
     fn is_quick(&self) -> bool {
-        self.pieces.iter().flat_map(Piece::rows).nth(ROWS_QUICK_MAX).is_none()
+        self.pieces
+            .iter()
+            .flat_map(Piece::rows)
+            .nth(ROWS_QUICK_MAX)
+            .is_none()
     }
 
     fn encode(self, api: &Api, transfer: &Arc<Transfer>) -> Result<Reply, HttpError> {
-        let List { shared, view, layout, pieces } = self;
+        let List {
+            shared,
+            view,
+            layout,
+            pieces,
+        } = self;
         encode_with(&shared, view, layout, || {
             // The length is unknown, so the memory is reserved while the list grows.
             let (mut reservation, mut reserved_bytes) = (None, ANSWER_BYTES_FREE);
@@ -365,8 +446,12 @@ impl List {
             };
             // A server sends new rows with each answer.
             let keeps = shared.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
-            let list = api.caches.fragments.list(pieces, layout, keeps, &mut has_room);
-            list.map(|list| (list, reservation)).ok_or_else(|| HttpError::busy(ANSWERS_BUSY))
+            let list = api
+                .caches
+                .fragments
+                .list(pieces, layout, keeps, &mut has_room);
+            list.map(|list| (list, reservation))
+                .ok_or_else(|| HttpError::busy(ANSWERS_BUSY))
         })
     }
 }

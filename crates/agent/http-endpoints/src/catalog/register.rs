@@ -24,17 +24,25 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let body: CatalogRegistration = json_body(call.body, BODY_BYTES_MAX).await?;
     call.notes.name("node", &body.node);
-    body.service.iter().for_each(|service| call.notes.name("service", &service.service));
+    body.service
+        .iter()
+        .for_each(|service| call.notes.name("service", &service.service));
     let api = in_datacenter(api, &body.datacenter).await?;
     let command = checked_registration(&api, &call.caller, body).await?;
     let command = CatalogCommand::Register(Box::new(command));
-    let write =
-        Write { caller: call.caller, client: Some(call.transfer.client), ..Source::Http.into() };
+    let write = Write {
+        caller: call.caller,
+        client: Some(call.transfer.client),
+        ..Source::Http.into()
+    };
     propose(&api, &call.notes, command, write, layout).await
 }
 
 pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let write = Write { datacenter: None, ..options::write_of_keys(&call, &api.config)? };
+    let write = Write {
+        datacenter: None,
+        ..options::write_of_keys(&call, &api.config)?
+    };
     let layout = api.layout(&call.params);
     let request: CatalogDeregistration = json_body(call.body, BODY_BYTES_MAX).await?;
     let api = in_datacenter(api, &request.datacenter).await?;
@@ -65,7 +73,10 @@ async fn propose(
 fn end_cause(command: &CatalogCommand) -> Option<EndCause> {
     let node = match command {
         CatalogCommand::Register(register) => {
-            let fails = register.checks.iter().any(|check| check.status == CheckStatus::Critical);
+            let fails = register
+                .checks
+                .iter()
+                .any(|check| check.status == CheckStatus::Critical);
             (fails || !register.node.id.is_empty()).then_some(&register.node.node)?
         }
         CatalogCommand::Deregister(deregister) => &deregister.node,
@@ -76,7 +87,9 @@ fn end_cause(command: &CatalogCommand) -> Option<EndCause> {
 
 /// The body names the datacenter. The parameter is ignored, as in Consul.
 async fn in_datacenter(api: Arc<Api>, datacenter: &str) -> Result<Arc<Api>, HttpError> {
-    let Some(name) = options::other_datacenter(datacenter, &api.config) else { return Ok(api) };
+    let Some(name) = options::other_datacenter(datacenter, &api.config) else {
+        return Ok(api);
+    };
     let found = api.in_datacenter(&name).await?.map(Arc::new);
     found.ok_or_else(|| HttpError::internal(messages::NO_PATH_TO_DATACENTER))
 }

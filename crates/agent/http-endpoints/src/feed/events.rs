@@ -24,7 +24,10 @@ pub const PART_BYTES: usize = 64 << 10;
 
 /// The number of rows or changes in a batch.
 pub fn count(batch: &Batch) -> usize {
-    batch.snapshot.as_ref().map_or(batch.changes.len(), |(_, rows)| rows.len())
+    batch
+        .snapshot
+        .as_ref()
+        .map_or(batch.changes.len(), |(_, rows)| rows.len())
 }
 
 /// The events from a number on, and the number after them.
@@ -36,14 +39,31 @@ pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (V
     while number < count(batch) && out.len() < PART_BYTES {
         if let Some((_, rows)) = &batch.snapshot {
             let (index, after) = (batch.end.index, rows.get(number).cloned());
-            put_change(&mut out, &Change { index, place: 0, before: None, after }, None, values);
+            put_change(
+                &mut out,
+                &Change {
+                    index,
+                    place: 0,
+                    before: None,
+                    after,
+                },
+                None,
+                values,
+            );
         } else if let Some(change) = batch.changes.get(number) {
-            let has_more = batch.changes.get(number + 1).is_some_and(|it| it.index == change.index);
+            let has_more = batch
+                .changes
+                .get(number + 1)
+                .is_some_and(|it| it.index == change.index);
             let place = has_more.then_some(change.place);
             put_change(
                 &mut out,
                 change,
-                Some(Position { index: change.index, place, ..batch.end }),
+                Some(Position {
+                    index: change.index,
+                    place,
+                    ..batch.end
+                }),
                 values,
             );
         }
@@ -67,7 +87,10 @@ pub fn error(error: &HttpError) -> Vec<u8> {
     if error.denial.is_some() {
         reset(&mut out, ResetCause::Rights);
     }
-    let data = StreamError { status: error.status.as_u16(), message: error.text.to_string() };
+    let data = StreamError {
+        status: error.status.as_u16(),
+        message: error.text.to_string(),
+    };
     put(&mut out, "error", None, &data);
     out
 }
@@ -85,7 +108,10 @@ pub fn filtered(batch: &Batch, filters: &Filters) -> Result<Batch, HttpError> {
         Row::Check(row) => filters.checks.iter().all(|it| it.matches(row, &budget)),
     };
     let mut batch = batch.clone();
-    batch.snapshot.iter_mut().for_each(|(_, rows)| rows.retain(passes));
+    batch
+        .snapshot
+        .iter_mut()
+        .for_each(|(_, rows)| rows.retain(passes));
     batch.changes.retain_mut(|change| {
         change.before.take_if(|row| !passes(row));
         change.after.take_if(|row| !passes(row));
@@ -95,7 +121,11 @@ pub fn filtered(batch: &Batch, filters: &Filters) -> Result<Batch, HttpError> {
         .into_iter()
         .flatten()
         .for_each(|it| it.unload());
-    if budget.is_exceeded() { Err(FilterError::TooCostly.into()) } else { Ok(batch) }
+    if budget.is_exceeded() {
+        Err(FilterError::TooCostly.into())
+    } else {
+        Ok(batch)
+    }
 }
 
 fn reset(out: &mut Vec<u8>, cause: ResetCause) {
@@ -106,18 +136,34 @@ fn reset(out: &mut Vec<u8>, cause: ResetCause) {
         ResetCause::UnknownPosition => "unknown-position",
     };
     // A reader that stops within the snapshot needs a new one.
-    put(out, "reset", Some("0"), &Reset { reason: reason.to_owned() });
+    put(
+        out,
+        "reset",
+        Some("0"),
+        &Reset {
+            reason: reason.to_owned(),
+        },
+    );
 }
 
 fn put_position(out: &mut Vec<u8>, name: &str, position: Position, contact: Contact) {
-    let Contact { known_leader, last_contact_ms: last_contact } = contact;
-    let data = Bookmark { index: position.whole_index().0, known_leader, last_contact };
+    let Contact {
+        known_leader,
+        last_contact_ms: last_contact,
+    } = contact;
+    let data = Bookmark {
+        index: position.whole_index().0,
+        known_leader,
+        last_contact,
+    };
     put(out, name, Some(&id(position)), &data);
 }
 
 /// A row of a snapshot has no position.
 fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, values: Values) {
-    let Some(row) = change.after.as_ref().or(change.before.as_ref()) else { return };
+    let Some(row) = change.after.as_ref().or(change.before.as_ref()) else {
+        return;
+    };
     let (kind, node, name, service) = match row {
         Row::Key(row) => ("key", None, key_name(row.key()), ""),
         Row::Instance(row) => (
@@ -126,22 +172,39 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
             row.service.id.to_string(),
             row.service.service.as_str(),
         ),
-        Row::Entry(row) => ("config", None, format!("{}/{}", row.kind, row.key().name), ""),
+        Row::Entry(row) => (
+            "config",
+            None,
+            format!("{}/{}", row.kind, row.key().name),
+            "",
+        ),
         Row::CaRoot(row) => ("ca-root", None, row.id.clone(), ""),
         Row::Node(row) => ("node", None, row.node.folded().to_string(), ""),
-        Row::Check(row) => {
-            ("check", Some(&row.node), row.id.to_string(), row.service_name.as_str())
-        }
+        Row::Check(row) => (
+            "check",
+            Some(&row.node),
+            row.id.to_string(),
+            row.service_name.as_str(),
+        ),
     };
-    let (before, after) = (change.before.as_ref().map(Json), change.after.as_ref().map(Json));
+    let (before, after) = (
+        change.before.as_ref().map(Json),
+        change.after.as_ref().map(Json),
+    );
     let data = wire::Change {
         index: change.index.0,
-        node: node.map(|node| node.folded().to_string()).unwrap_or_default(),
+        node: node
+            .map(|node| node.folded().to_string())
+            .unwrap_or_default(),
         name,
         service: service.to_owned(),
         deleted: after.is_none(),
         more: position.is_none_or(|position| position.place.is_some()),
-        hash: after.as_ref().filter(|_| values == Values::Hash).map(hash).unwrap_or_default(),
+        hash: after
+            .as_ref()
+            .filter(|_| values == Values::Hash)
+            .map(hash)
+            .unwrap_or_default(),
         before: before.filter(|_| values == Values::Both),
         after: after.filter(|_| values != Values::Hash),
     };
@@ -152,7 +215,10 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
 fn key_name(key: &[u8]) -> String {
     key.utf8_chunks().fold(String::new(), |mut name, chunk| {
         name.push_str(chunk.valid());
-        chunk.invalid().iter().for_each(|byte| _ = write!(name, "%{byte:02X}"));
+        chunk
+            .invalid()
+            .iter()
+            .for_each(|byte| _ = write!(name, "%{byte:02X}"));
         name
     })
 }

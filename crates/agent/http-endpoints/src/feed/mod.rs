@@ -34,21 +34,42 @@ const SHARED_BYTES_MAX: usize = 16 << 10;
 const COUNTED_BYTES_MAX: usize = 16 << 20;
 
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let read = Read { wait: None, ..Options::parse(&call, &api.config)?.read };
-    let FeedRequest { topics, start, values, filters } = FeedRequest::parse(&api, &call)?;
+    let read = Read {
+        wait: None,
+        ..Options::parse(&call, &api.config)?.read
+    };
+    let FeedRequest {
+        topics,
+        start,
+        values,
+        filters,
+    } = FeedRequest::parse(&api, &call)?;
     let after = match start {
         Start::Snapshot => None,
-        Start::Now => {
-            Some(feed::read(&*api.cluster, FeedQuery::default(), read.clone()).await?.end)
-        }
+        Start::Now => Some(
+            feed::read(&*api.cluster, FeedQuery::default(), read.clone())
+                .await?
+                .end,
+        ),
         Start::After(position) => Some(position),
     };
     let listen = |topic: &FeedTopic| {
-        let (FeedTopic::Key(key) | FeedTopic::Prefix(key)) = topic else { return None };
+        let (FeedTopic::Key(key) | FeedTopic::Prefix(key)) = topic else {
+            return None;
+        };
         let (address, recurse) = (call.transfer.client, matches!(topic, FeedTopic::Prefix(_)));
-        api.reports.listen(ListenerKey { key: key.clone(), address, recurse, feed: true })
+        api.reports.listen(ListenerKey {
+            key: key.clone(),
+            address,
+            recurse,
+            feed: true,
+        })
     };
-    let query = FeedQuery { topics, after, is_for_view: false };
+    let query = FeedQuery {
+        topics,
+        after,
+        is_for_view: false,
+    };
     let first = feed::read(&*api.cluster, query.clone(), read).await?;
     let mut feed = Box::new(Feed {
         _listening: query.topics.iter().filter_map(listen).collect(),
@@ -69,7 +90,9 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     });
     let reply = Reply::streaming(TYPE_EVENTS, parts);
-    Ok(reply.with_text(CACHE_CONTROL, "no-cache").with_text(BUFFERING, "no"))
+    Ok(reply
+        .with_text(CACHE_CONTROL, "no-cache")
+        .with_text(BUFFERING, "no"))
 }
 
 /// One stream.
@@ -93,7 +116,11 @@ enum Reader {
 
 enum Sending {
     Whole(Bytes),
-    Parts { batch: Box<Batch>, next: usize, _memory: Option<Reservation> },
+    Parts {
+        batch: Box<Batch>,
+        next: usize,
+        _memory: Option<Reservation>,
+    },
 }
 
 impl Feed {
@@ -141,11 +168,17 @@ impl Feed {
                 }
                 all.into()
             };
-            self.sending = Some(Sending::Whole(shared.shared().encoded(values as usize, all)));
+            self.sending = Some(Sending::Whole(
+                shared.shared().encoded(values as usize, all),
+            ));
             return Ok(());
         }
         let bytes = bytes.min(COUNTED_BYTES_MAX);
-        let mut memory = self.api.budgets.reserve_answer(&self.transfer, bytes).await?;
+        let mut memory = self
+            .api
+            .budgets
+            .reserve_answer(&self.transfer, bytes)
+            .await?;
         let mut batch = match self.filters.clone() {
             None => Batch::clone(&shared),
             Some(filters) => {
@@ -154,23 +187,40 @@ impl Feed {
             }
         };
         if translates {
-            let changed = batch.changes.iter_mut().flat_map(|it| [&mut it.before, &mut it.after]);
+            let changed = batch
+                .changes
+                .iter_mut()
+                .flat_map(|it| [&mut it.before, &mut it.after]);
             let listed = batch.snapshot.iter_mut().flat_map(|(_, rows)| rows);
             changed.flatten().chain(listed).for_each(translate_row);
         }
-        memory.iter_mut().for_each(|memory| memory.server_is_done(bytes));
-        self.sending = Some(Sending::Parts { batch: Box::new(batch), next: 0, _memory: memory });
+        memory
+            .iter_mut()
+            .for_each(|memory| memory.server_is_done(bytes));
+        self.sending = Some(Sending::Parts {
+            batch: Box::new(batch),
+            next: 0,
+            _memory: memory,
+        });
         Ok(())
     }
 
     fn next_part(&mut self) -> Option<Bytes> {
         let part = match self.sending.take()? {
             Sending::Whole(bytes) => bytes,
-            Sending::Parts { batch, next, _memory } => {
+            Sending::Parts {
+                batch,
+                next,
+                _memory,
+            } => {
                 let (part, next) =
                     events::part(&batch, next, self.values, self.api.cluster.contact());
                 if next < events::count(&batch) {
-                    self.sending = Some(Sending::Parts { batch, next, _memory });
+                    self.sending = Some(Sending::Parts {
+                        batch,
+                        next,
+                        _memory,
+                    });
                 }
                 part.into()
             }

@@ -21,23 +21,40 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         return failed(api, call).await;
     }
     let (target, has_index) = (target(call), !call.params.get("applied").is_empty());
-    let index = if has_index { number(call, "applied")? } else { None };
+    let index = if has_index {
+        number(call, "applied")?
+    } else {
+        None
+    };
     let mut goal = match number(call, "push")? {
         Some(id) => Goal::Rollout(Index(id)),
         None => Goal::Index(Index(index.unwrap_or(u64::MAX))),
     };
     // An old state would take an old report for current.
-    let read = Read { datacenter: options.read.datacenter.clone(), ..Read::of(&call.caller) };
-    let followers = api.cluster.read(query::followers(target.key.clone()), read.clone()).await?;
+    let read = Read {
+        datacenter: options.read.datacenter.clone(),
+        ..Read::of(&call.caller)
+    };
+    let followers = api
+        .cluster
+        .read(query::followers(target.key.clone()), read.clone())
+        .await?;
     let reports = reports(api, &target.key, &call.caller).await?;
     // After the reports, so that none of them is newer than this count.
     if let Some((index, keys)) = index.zip(number(call, "written")?) {
-        match api.cluster.read(query::intact_keys(target.key.clone(), Index(index)), read).await {
+        match api
+            .cluster
+            .read(query::intact_keys(target.key.clone(), Index(index)), read)
+            .await
+        {
             Err(ClusterError::UnknownRequest) => {}
             intact => goal = Goal::written(Written { index, keys }, *intact?),
         }
     }
-    let by_node: HashMap<_, _> = reports.iter().map(|it| (it.report.node.folded(), it)).collect();
+    let by_node: HashMap<_, _> = reports
+        .iter()
+        .map(|it| (it.report.node.folded(), it))
+        .collect();
     let nodes = followers
         .iter()
         .filter(|it| !it.is_hidden())
@@ -49,12 +66,18 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         listeners: listeners.cloned().collect(),
         incomplete: followers.iter().any(Follower::is_hidden),
     };
-    Ok(api.meta(followers.shared(), options).put(Reply::json(&shown, api.layout(&call.params))))
+    Ok(api
+        .meta(followers.shared(), options)
+        .put(Reply::json(&shown, api.layout(&call.params))))
 }
 
 /// Only the nodes that report an error. This reads no keys, so a page can ask often.
 async fn failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
-    let mut reports = match api.cluster.signal(Signal::Failures, call.caller.clone()).await {
+    let mut reports = match api
+        .cluster
+        .signal(Signal::Failures, call.caller.clone())
+        .await
+    {
         Ok(SignalOutcome::Reports(reports, _)) => reports,
         Ok(_) | Err(ClusterError::UnknownRequest) => Vec::new(),
         Err(error) => return Err(error.into()),
@@ -63,11 +86,19 @@ async fn failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     let node = |HeldReport { report, age_ms }| NodeProgress {
         node: report.node.to_string(),
         state: NodeState::Failed,
-        error: report.syncs.iter().take(1).map(|it| format!("{}: {}", it.name, it.error)).collect(),
+        error: report
+            .syncs
+            .iter()
+            .take(1)
+            .map(|it| format!("{}: {}", it.name, it.error))
+            .collect(),
         age_ms,
         syncs: report.syncs.clone(),
     };
-    let shown = Applied { nodes: reports.into_iter().map(node).collect(), ..Applied::default() };
+    let shown = Applied {
+        nodes: reports.into_iter().map(node).collect(),
+        ..Applied::default()
+    };
     Ok(Reply::json(&shown, api.layout(&call.params)))
 }
 
@@ -79,7 +110,10 @@ pub(super) async fn reports(
 ) -> Result<Vec<HeldReport>, ClusterError> {
     let (mut all, mut next) = (Vec::new(), Some(NodeName::default()));
     while let Some(after) = next {
-        let signal = Signal::Reports { prefix: prefix.clone(), after };
+        let signal = Signal::Reports {
+            prefix: prefix.clone(),
+            after,
+        };
         let SignalOutcome::Reports(page, more) = api.cluster.signal(signal, caller.clone()).await?
         else {
             return Err(ClusterError::UnknownRequest);

@@ -25,7 +25,12 @@ impl ChangedKeys {
         prefix: &Key,
     ) -> ChangedKeys {
         let (notes, caller, prefix) = (notes.clone(), caller.clone(), prefix.clone());
-        let mut keys = ChangedKeys { notes, caller, prefix, before: None };
+        let mut keys = ChangedKeys {
+            notes,
+            caller,
+            prefix,
+            before: None,
+        };
         if api.security.audit.is_on() {
             keys.before = Box::pin(keys.indexes(api)).await;
         }
@@ -35,20 +40,35 @@ impl ChangedKeys {
     /// To be called after the write.
     pub async fn name(self, api: &Api) {
         let Some(before) = &self.before else { return };
-        let Some(after) = Box::pin(self.indexes(api)).await else { return };
+        let Some(after) = Box::pin(self.indexes(api)).await else {
+            return;
+        };
         let deleted = before.keys().filter(|key| !after.contains_key(*key));
         deleted.for_each(|key| self.notes.name("delete key", &key.to_string()));
-        let written = after.iter().filter(|(key, index)| before.get(*key) != Some(index));
+        let written = after
+            .iter()
+            .filter(|(key, index)| before.get(*key) != Some(index));
         written.for_each(|(key, _)| self.notes.name("set key", &key.to_string()));
     }
 
     async fn indexes(&self, api: &Api) -> Option<BTreeMap<Key, Index>> {
-        let read = Read { source: Source::Agent, ..Read::of(&self.caller) };
-        let Ok(rows) = api.cluster.read(query::kv_list(self.prefix.clone()), read).await else {
+        let read = Read {
+            source: Source::Agent,
+            ..Read::of(&self.caller)
+        };
+        let Ok(rows) = api
+            .cluster
+            .read(query::kv_list(self.prefix.clone()), read)
+            .await
+        else {
             let prefix = super::common::name_root(&format!("{:?}", self.prefix.to_string()));
             self.notes.name("unknown keys under", &prefix);
             return None;
         };
-        Some(rows.iter().map(|row| (row.key_owned(), row.modify_index)).collect_map())
+        Some(
+            rows.iter()
+                .map(|row| (row.key_owned(), row.modify_index))
+                .collect_map(),
+        )
     }
 }

@@ -38,7 +38,10 @@ pub(super) fn target(call: &Call) -> KeyOrPrefix {
     let key = clean(&call.rest);
     let has_slash = key.last().is_none_or(|last| *last == b'/');
     let is_prefix = !call.params.is_off("recurse") && (has_slash || call.params.has("recurse"));
-    KeyOrPrefix { key: key.as_ref().into(), is_prefix }
+    KeyOrPrefix {
+        key: key.as_ref().into(),
+        is_prefix,
+    }
 }
 
 pub(super) fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
@@ -52,8 +55,11 @@ pub(super) fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> 
 pub(super) fn duration(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
     let parse = |text: &str| {
         let time = text.parse::<GoDuration>().ok().filter(|time| time.0 >= 0);
-        let invalid =
-            || HttpError::bad(format!("{name} is not a duration such as 30s or 48h: {text:?}"));
+        let invalid = || {
+            HttpError::bad(format!(
+                "{name} is not a duration such as 30s or 48h: {text:?}"
+            ))
+        };
         time.map(|time| whole_ms(time.to_std())).ok_or_else(invalid)
     };
     call.params.find(name).map(parse).transpose()
@@ -68,7 +74,11 @@ pub(super) fn answer<'a, T: Serialize + Send + 'static>(
 ) -> impl Future<Output = Result<Reply, HttpError>> + 'a {
     let layout = api.layout(&call.params);
     let bytes = encoded_bytes(rows) / 3 * 4;
-    api.make_answer(&call.transfer, bytes, boxed(async move { Ok(Reply::json(&shown, layout)) }))
+    api.make_answer(
+        &call.transfer,
+        bytes,
+        boxed(async move { Ok(Reply::json(&shown, layout)) }),
+    )
 }
 
 /// Writes a command of the history or of a push.
@@ -80,7 +90,10 @@ pub(super) async fn propose(
     let until = Instant::now() + LEVEL_TIME_MAX;
     loop {
         return match api.cluster.propose(command.clone(), write.clone()).await {
-            Ok(Outcome::Written { index, keys }) => Ok(Written { index: index.0, keys }),
+            Ok(Outcome::Written { index, keys }) => Ok(Written {
+                index: index.0,
+                keys,
+            }),
             Ok(Outcome::Refused(Refusal::Level { .. })) if Instant::now() < until => {
                 sleep(LEVEL_PAUSE).await;
                 continue;
@@ -101,7 +114,10 @@ pub(super) async fn try_out(
     trial: Trial,
     write: &Write,
 ) -> Result<Vec<KeyDiff>, HttpError> {
-    let found = api.cluster.read(query::kv_trial(trial), read_before(write)).await;
+    let found = api
+        .cluster
+        .read(query::kv_trial(trial), read_before(write))
+        .await;
     match found.as_deref() {
         Err(ClusterError::UnknownRequest) | Ok(Err(Refusal::Level { .. })) => {
             Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, EARLIER_VERSION))
@@ -113,7 +129,10 @@ pub(super) async fn try_out(
 
 /// The options of a read that prepares a write.
 pub(super) fn read_before(write: &Write) -> Read {
-    Read { datacenter: write.datacenter.clone(), ..Read::of(&write.caller) }
+    Read {
+        datacenter: write.datacenter.clone(),
+        ..Read::of(&write.caller)
+    }
 }
 
 pub(super) fn refused(why: Refusal) -> HttpError {
@@ -129,6 +148,8 @@ pub(super) fn refused(why: Refusal) -> HttpError {
 
 /// Writes the empty prefix as `"/"`, as the commands do. The servers cannot reword their refusals.
 pub(super) fn name_root(why: &str) -> String {
-    let words = why.split(' ').map(|word| if word == r#""""# { r#""/""# } else { word });
+    let words = why
+        .split(' ')
+        .map(|word| if word == r#""""# { r#""/""# } else { word });
     Vec::from_iter(words).join(" ")
 }

@@ -30,5 +30,7 @@ pub(crate) async fn rows(api: &Api, prefix: &Key, read: Read) -> Vec<Arc<KvRow>>
 }
 
 pub(crate) fn names<'a>(rows: impl IntoIterator<Item = &'a Arc<KvRow>>) -> Vec<String> {
-    rows.into_iter().map(|row| row.key_owned().to_string()).collect()
+    rows.into_iter()
+        .map(|row| row.key_owned().to_string())
+        .collect()
 }

@@ -43,7 +43,12 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (keys, recurse) = (call.params.has("keys"), call.params.has("recurse"));
     let _listening = options.read.wait.and_then(|_| {
         let (key, address, recurse) = (key.clone(), call.transfer.client, keys || recurse);
-        api.reports.listen(ListenerKey { key, address, recurse, feed: false })
+        api.reports.listen(ListenerKey {
+            key,
+            address,
+            recurse,
+            feed: false,
+        })
     });
     if keys {
         return names(&api, &call, &options, key).await;
@@ -51,7 +56,11 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if key.is_empty() && !recurse {
         return Err(HttpError::bad(messages::MISSING_KEY));
     }
-    let query = if recurse { query::kv_list(key) } else { query::kv_get(key) };
+    let query = if recurse {
+        query::kv_list(key)
+    } else {
+        query::kv_get(key)
+    };
     let rows = api.read(query, &options).await?;
     let meta = api.meta(rows.shared(), &options);
     let Some(first) = rows.first() else {
@@ -60,7 +69,10 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if call.params.has("raw") && !recurse {
         return Ok(meta.put(raw(first)));
     }
-    let bytes: usize = rows.iter().map(|row| row.key().len() + row.value().len() / 3 * 4).sum();
+    let bytes: usize = rows
+        .iter()
+        .map(|row| row.key().len() + row.value().len() / 3 * 4)
+        .sum();
     let reservation = match bytes > LIST_BYTES_SHARED {
         true => api.budgets.reserve_answer(&call.transfer, bytes).await?,
         false => None,
@@ -90,14 +102,21 @@ const LIST_BYTES_SHARED: usize = 4 << 20;
 ///
 /// Source: transcripts/kv/basic.txt.
 fn raw(row: &KvRow) -> Reply {
-    Reply::bytes(StatusCode::OK, TYPE_TEXT, Bytes::copy_from_slice(row.value()))
-        .with(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"))
-        .with(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"))
+    Reply::bytes(
+        StatusCode::OK,
+        TYPE_TEXT,
+        Bytes::copy_from_slice(row.value()),
+    )
+    .with(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"))
+    .with(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"))
 }
 
 async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result<Reply, HttpError> {
     // Old clients misspell it, and Consul accepts that.
-    let separator = call.params.find("separator").or_else(|| call.params.find("seperator"));
+    let separator = call
+        .params
+        .find("separator")
+        .or_else(|| call.params.find("seperator"));
     let separator = separator.unwrap_or_default().as_bytes().to_vec();
     let whole = prefix.is_empty();
     let found = api.read(query::kv_keys(prefix, separator), options).await?;
@@ -115,13 +134,23 @@ async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result
 pub fn put(api: Arc<Api>, call: Call) -> impl Future<Output = Result<Reply, HttpError>> {
     let parsed = Put::parse(&api, call);
     async move {
-        let Put { key, flags, condition, complaint, write, layout, body } = parsed?;
+        let Put {
+            key,
+            flags,
+            condition,
+            complaint,
+            write,
+            layout,
+            body,
+        } = parsed?;
         let bytes_max = api.config.limits.kv_value_bytes_max;
         let value = body.read(bytes_max, messages::kv_value_too_large).await?;
         let command = Command::Kv(condition.command(KvSet { key, value, flags }));
         let proposed = api.cluster.propose(command, write);
         let reply = flag(proposed.await?, layout)?;
-        let Some(why) = complaint else { return Ok(reply) };
+        let Some(why) = complaint else {
+            return Ok(reply);
+        };
         let warning = format!(
             "KV key validation bypassed: {why}. Consider enabling key validation for security."
         );
@@ -166,7 +195,15 @@ impl Put {
             .or_else(|| session("release").map(Condition::Release))
             .unwrap_or(Condition::None);
         let layout = api.layout(&call.params);
-        Ok(Put { key, flags, condition, complaint, write, layout, body: call.body })
+        Ok(Put {
+            key,
+            flags,
+            condition,
+            complaint,
+            write,
+            layout,
+            body: call.body,
+        })
     }
 }
 
@@ -224,8 +261,12 @@ fn flag(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
 }
 
 fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
-    let Some(text) = call.params.find(name) else { return Ok(None) };
-    parse_u64(text).map(Some).ok_or_else(|| HttpError::internal(messages::not_a_u64(text)))
+    let Some(text) = call.params.find(name) else {
+        return Ok(None);
+    };
+    parse_u64(text)
+        .map(Some)
+        .ok_or_else(|| HttpError::internal(messages::not_a_u64(text)))
 }
 
 /// Refuses a request with more than one of these parameters. The error lists them.
@@ -236,7 +277,10 @@ fn refuse_conflicts(call: &Call, names: &[&str]) -> Result<(), HttpError> {
     if given < 2 {
         return Ok(());
     }
-    Err(HttpError::bad(format!("Conflicting flags: {}", call.params.encode())))
+    Err(HttpError::bad(format!(
+        "Conflicting flags: {}",
+        call.params.encode()
+    )))
 }
 
 /// Source: transcripts/kv/names.txt.

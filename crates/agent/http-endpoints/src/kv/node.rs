@@ -30,16 +30,32 @@ const STATUS_BYTES_MAX: usize = 4 << 10;
 /// The keys of a prefix with the values of the rollouts that have selected this node. It waits
 /// until `index` or `steps` is old. The agent's own copy answers, so it needs no server.
 pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, asked) = (common::target(&call).key, Options::parse(&call, &api.config)?.read);
+    let (prefix, asked) = (
+        common::target(&call).key,
+        Options::parse(&call, &api.config)?.read,
+    );
     common::refuse_blocked(&api, &prefix.to_string())?;
     let steps_after = Index(number(&call, "steps")?.unwrap_or_default().max(1));
-    let read = |wait| Read { wait, consistency: Consistency::Stale, ..asked.clone() };
+    let read = |wait| Read {
+        wait,
+        consistency: Consistency::Stale,
+        ..asked.clone()
+    };
     let keys = |wait| api.cluster.read(query::kv_list(prefix.clone()), read(wait));
     let node = api.config.node.name.as_str();
-    let steps = |wait| api.cluster.read(query::node_steps(prefix.clone(), node.into()), read(wait));
+    let steps = |wait| {
+        api.cluster
+            .read(query::node_steps(prefix.clone(), node.into()), read(wait))
+    };
     if let Some(wait) = asked.wait {
         let steps = async {
-            if steps(Some(Wait { index: steps_after, ..wait })).await.is_err() {
+            if steps(Some(Wait {
+                index: steps_after,
+                ..wait
+            }))
+            .await
+            .is_err()
+            {
                 sleep(PAUSE.min(wait.max)).await;
             }
         };
@@ -51,8 +67,11 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     // A list leaves out what the token may not read, and the node would delete its files.
     require_read(&api, &call, &prefix).await?;
-    let (steps, proof) =
-        tokio::join!(steps(None), api.cluster.read(query::keys_origin(prefix.clone()), read(None)));
+    let (steps, proof) = tokio::join!(
+        steps(None),
+        api.cluster
+            .read(query::keys_origin(prefix.clone()), read(None))
+    );
     let (steps_index, steps) = match steps {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
         // The keys alone are never beyond the selection of a rollout.
@@ -66,19 +85,30 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Err(ClusterError::UnknownRequest) => None,
         proof => Some(proof.map(|proof| proof.of(&rows)).unwrap_or_default()),
     };
-    let (version, rows) = steps.apply(found.index, &rows).filter(|_| found.at.0 > 0).ok_or(
-        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "this agent does not have the keys yet"),
-    )?;
+    let (version, rows) = steps
+        .apply(found.index, &rows)
+        .filter(|_| found.at.0 > 0)
+        .ok_or(HttpError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this agent does not have the keys yet",
+        ))?;
     let keys = rows.iter().map(|row| pair(row)).collect();
-    let keys = NodeKeys { version, steps_index: steps_index.0, keys };
+    let keys = NodeKeys {
+        version,
+        steps_index: steps_index.0,
+        keys,
+    };
     answer(&api, &call, NodeKeysWithOrigin { keys, origin }, &rows).await
 }
 
 /// Returns if the servers may have a cluster other than `known`, whose indexes mean nothing there.
 async fn cluster_replaced(api: &Api, known: &str, read: Read) {
     // The tags of this agent name the cluster that it uses.
-    let own_tags =
-        |members: &Members| members.get(api.config.node.name.as_str()).map(|it| it.tags.clone());
+    let own_tags = |members: &Members| {
+        members
+            .get(api.config.node.name.as_str())
+            .map(|it| it.tags.clone())
+    };
     let mut members = api.membership.lan.watch();
     let before = own_tags(&members.borrow());
     let is_replaced = !known.is_empty()
@@ -87,7 +117,10 @@ async fn cluster_replaced(api: &Api, known: &str, read: Read) {
             .read(query::system(), read)
             .await
             .is_ok_and(|it| it.cluster_id.to_string() != known)
-            || members.wait_for(|now| own_tags(now) != before).await.is_ok());
+            || members
+                .wait_for(|now| own_tags(now) != before)
+                .await
+                .is_ok());
     if !is_replaced {
         std::future::pending::<()>().await;
     }
@@ -99,7 +132,11 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
         return Ok(());
     }
     // The right may be newer than what this agent knows.
-    Ok(api.cluster.rights(call.caller.clone(), Consistency::Default).await?.require(need)?)
+    Ok(api
+        .cluster
+        .rights(call.caller.clone(), Consistency::Default)
+        .await?
+        .require(need)?)
 }
 
 /// What the blocks and programs of this node have applied.
@@ -113,7 +150,9 @@ pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Keeps the status of a program for `ttl`, at most 30 s. `ttl=0` removes it.
 pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let time_max = 3 * REPORT_INTERVAL;
-    let time = duration(&call, "ttl")?.map_or(time_max, Duration::from_millis).min(time_max);
+    let time = duration(&call, "ttl")?
+        .map_or(time_max, Duration::from_millis)
+        .min(time_max);
     let body = std::mem::replace(&mut call.body, RequestBody::Whole(Default::default()));
     let status: SyncStatus = json_body(body, 4 * STATUS_BYTES_MAX).await?;
     if status.name.is_empty() || tribune_state::codec::encoded_bytes(&status) > STATUS_BYTES_MAX {

@@ -55,34 +55,62 @@ struct Push {
 
 impl Push {
     async fn parse(api: &Api, call: Call) -> Result<Push, HttpError> {
-        let (prefix, write) =
-            (common::allowed_target(api, &call)?.key, options::write_of_keys(&call, &api.config)?);
+        let (prefix, write) = (
+            common::allowed_target(api, &call)?.key,
+            options::write_of_keys(&call, &api.config)?,
+        );
         let (steps, cas) = (Steps::parse(&call)?, number(&call, "cas")?.map(Index));
         if steps.is_some() && prefix.0.last().is_some_and(|last| *last != b'/') {
-            return Err(HttpError::bad("the prefix of a staged rollout must end with a slash"));
+            return Err(HttpError::bad(
+                "the prefix of a staged rollout must end with a slash",
+            ));
         }
         let sent: Vec<KeyEdit> = json_body(call.body, BODY_BYTES_MAX).await?;
         sent.iter().for_each(|it| {
-            call.notes.name(if it.delete { "delete key" } else { "set key" }, &it.key)
+            call.notes
+                .name(if it.delete { "delete key" } else { "set key" }, &it.key)
         });
         let edits = edits(api, sent)?;
         let plan = match steps {
             Some(steps) => Some(Arc::new(steps.plan(api, &write, &prefix, &edits).await?)),
             None => None,
         };
-        Ok(Push { prefix, edits, plan, cas, write })
+        Ok(Push {
+            prefix,
+            edits,
+            plan,
+            cas,
+            write,
+        })
     }
 }
 
 /// The names of the keys that the push would change.
 pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
-    let Push { prefix, mut edits, cas, write, .. } = Push::parse(&api, call).await?;
-    common::try_out(&api, Trial::Push { prefix: prefix.clone(), cas }, &write).await?;
+    let Push {
+        prefix,
+        mut edits,
+        cas,
+        write,
+        ..
+    } = Push::parse(&api, call).await?;
+    common::try_out(
+        &api,
+        Trial::Push {
+            prefix: prefix.clone(),
+            cas,
+        },
+        &write,
+    )
+    .await?;
     if !edits.is_empty() {
         edits = changing(&api, &write, &prefix, edits).await?;
     }
-    Ok(Reply::json(&Vec::from_iter(edits.iter().map(|it| it.row.key_owned().to_string())), layout))
+    Ok(Reply::json(
+        &Vec::from_iter(edits.iter().map(|it| it.row.key_owned().to_string())),
+        layout,
+    ))
 }
 
 /// The edits that would change or add a key now.
@@ -92,7 +120,10 @@ async fn changing(
     prefix: &Key,
     edits: Vec<Edit>,
 ) -> Result<Vec<Edit>, HttpError> {
-    let rows = api.cluster.read(query::kv_list(prefix.clone()), common::read_before(write)).await?;
+    let rows = api
+        .cluster
+        .read(query::kv_list(prefix.clone()), common::read_before(write))
+        .await?;
     let held = held::rows(api, prefix, common::read_before(write)).await;
     let mut edits =
         check_edits(prefix, edits, |key| find(&rows, &key.0)).map_err(common::refused)?;
@@ -106,7 +137,13 @@ fn find<'a>(sorted: &'a [Arc<KvRow>], key: &[u8]) -> Option<&'a Arc<KvRow>> {
 
 pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (layout, notes) = (api.layout(&call.params), call.notes.clone());
-    let Push { prefix, edits, plan, cas, write } = Push::parse(&api, call).await?;
+    let Push {
+        prefix,
+        edits,
+        plan,
+        cas,
+        write,
+    } = Push::parse(&api, call).await?;
     let mut written = Written::default();
     for command in push::commands(random_u64(), prefix.clone(), edits.clone(), plan) {
         written = common::propose(&api, Command::Push(command.with_cas(cas)), &write).await?;
@@ -133,9 +170,17 @@ fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
     if sent.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
         let limits = format!("{PUSH_KEYS_MAX} keys and {PUSH_BYTES_MAX} bytes");
         let have = format!("{} keys and {bytes} bytes", sent.len());
-        return Err(too_large(format!("the push has {have}: the limits are {limits}")));
+        return Err(too_large(format!(
+            "the push has {have}: the limits are {limits}"
+        )));
     }
-    let edit = |KeyEdit { key, value, flags, delete, index }| {
+    let edit = |KeyEdit {
+                    key,
+                    value,
+                    flags,
+                    delete,
+                    index,
+                }| {
         let (name, bytes_max) = (key.as_bytes(), api.config.limits.kv_value_bytes_max);
         if key.is_empty() {
             return Err(HttpError::bad(tribune_api::messages::MISSING_KEY));
@@ -148,16 +193,30 @@ fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
         }
         if name.len() > PUSH_KEY_BYTES_MAX && !delete {
             let begin = key.chars().take(80).collect::<String>();
-            return Err(too_large(format!("the key {begin:?}... is longer than 4 KiB")));
+            return Err(too_large(format!(
+                "the key {begin:?}... is longer than 4 KiB"
+            )));
         }
         if value.0.len() > bytes_max {
             let have = value.0.len();
-            return Err(too_large(format!("{key:?} has {have} bytes: the limit is {bytes_max}")));
+            return Err(too_large(format!(
+                "{key:?} has {have} bytes: the limit is {bytes_max}"
+            )));
         }
         let value = if delete { &[][..] } else { &value.0 };
-        let row =
-            Arc::new(KvRow::new(Tenancy::default(), name, value, flags, Lock::default(), Index(0)));
-        Ok(Edit { row, is_delete: delete, expected: index.map(Index) })
+        let row = Arc::new(KvRow::new(
+            Tenancy::default(),
+            name,
+            value,
+            flags,
+            Lock::default(),
+            Index(0),
+        ));
+        Ok(Edit {
+            row,
+            is_delete: delete,
+            expected: index.map(Index),
+        })
     };
     sent.into_iter().map(edit).collect()
 }
@@ -178,14 +237,21 @@ impl Steps {
         let (hold_ms, timeout_ms) = (duration(call, "hold")?, duration(call, "timeout")?);
         if to.is_none() && percent.is_none() {
             let why = "hold and timeout are for a staged rollout: give to or percent";
-            return hold_ms.or(timeout_ms).map_or(Ok(None), |_| Err(HttpError::bad(why)));
+            return hold_ms
+                .or(timeout_ms)
+                .map_or(Ok(None), |_| Err(HttpError::bad(why)));
         }
         if to.is_some_and(|text| text.trim().is_empty()) {
-            return Err(HttpError::bad("to is empty, which would select all nodes: give a filter"));
+            return Err(HttpError::bad(
+                "to is empty, which would select all nodes: give a filter",
+            ));
         }
         let filter = to.map(|text| Filter::new(text, &NODE)).transpose();
         let filter = filter.map_err(|error| HttpError::bad(format!("to: {error}")))?;
-        let percents = percent.unwrap_or("100").split(',').map(|text| text.trim().parse().ok());
+        let percents = percent
+            .unwrap_or("100")
+            .split(',')
+            .map(|text| text.trim().parse().ok());
         let is_valid = |all: &Vec<usize>| {
             all.is_sorted_by(|one, next| one < next)
                 && all.len() <= STEPS_MAX
@@ -198,7 +264,12 @@ impl Steps {
         percents.retain(|percent| filter.is_some() || *percent < 100);
         let hold_ms = hold_ms.unwrap_or(HOLD_MS_DEFAULT);
         let timeout_ms = timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
-        Ok(Some(Steps { filter, percents, hold_ms, timeout_ms }))
+        Ok(Some(Steps {
+            filter,
+            percents,
+            hold_ms,
+            timeout_ms,
+        }))
     }
 
     /// Selects among the nodes that apply a changed key, in the order of their names. One that has
@@ -218,12 +289,24 @@ impl Steps {
             let first = changed.get(changed.partition_point(|key| *key < prefix.as_bytes()));
             first.is_some_and(|key| key.starts_with(&prefix.0))
         };
-        let query = Query::Catalog(CatalogQuery { filter: self.filter, ..Catalog::Nodes.into() });
-        let matching = TypedQuery { query, rows: query::nodes().rows };
-        let options = Options { read: read.clone(), ..Options::default() };
+        let query = Query::Catalog(CatalogQuery {
+            filter: self.filter,
+            ..Catalog::Nodes.into()
+        });
+        let matching = TypedQuery {
+            query,
+            rows: query::nodes().rows,
+        };
+        let options = Options {
+            read: read.clone(),
+            ..Options::default()
+        };
         let matching = api.read(matching, &options).await?;
         let matching: HashSet<NodeName> = matching.iter().map(|row| row.node.folded()).collect();
-        let followers = api.cluster.read(query::followers(prefix.clone()), read).await?;
+        let followers = api
+            .cluster
+            .read(query::followers(prefix.clone()), read)
+            .await?;
         if followers.iter().any(Follower::is_hidden) {
             let why = "a staged rollout needs to read all nodes that apply these keys, and their \
                        prefixes";
@@ -235,27 +318,41 @@ impl Steps {
         let (critical, healthy): (Vec<_>, Vec<_>) = nodes.partition(|it| it.is_critical);
         let nodes = Vec::from_iter(healthy.iter().map(|it| it.node.folded()));
         if nodes.is_empty() && !changed.is_empty() {
-            return Err(HttpError::bad(critical.first().map_or(NO_NODE.to_owned(), |it| {
-                format!("{} and all other selected nodes {ALL_CRITICAL}", it.node)
-            })));
+            return Err(HttpError::bad(
+                critical.first().map_or(NO_NODE.to_owned(), |it| {
+                    format!("{} and all other selected nodes {ALL_CRITICAL}", it.node)
+                }),
+            ));
         }
         let (mut steps, mut taken) = (Vec::new(), 0);
-        for count in self.percents.iter().map(|percent| (nodes.len() * percent).div_ceil(100)) {
+        for count in self
+            .percents
+            .iter()
+            .map(|percent| (nodes.len() * percent).div_ceil(100))
+        {
             if count > taken {
                 steps.push(nodes.iter().take(count).skip(taken).cloned().collect_set());
             }
             taken = count;
         }
-        Ok(RolloutPlan { steps, hold_ms: self.hold_ms, timeout_ms: self.timeout_ms })
+        Ok(RolloutPlan {
+            steps,
+            hold_ms: self.hold_ms,
+            timeout_ms: self.timeout_ms,
+        })
     }
 }
 
 /// The staged rollouts that overlap a prefix, the newest first. It can wait for a change.
 pub async fn rollouts(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    let found = api.read(query::rollouts(common::target(&call).key), &options).await?;
+    let found = api
+        .read(query::rollouts(common::target(&call).key), &options)
+        .await?;
     let shown: Vec<_> = found.iter().map(|rollout| shown(rollout)).collect();
-    Ok(api.meta(found.shared(), &options).put(Reply::json(&shown, api.layout(&call.params))))
+    Ok(api
+        .meta(found.shared(), &options)
+        .put(Reply::json(&shown, api.layout(&call.params))))
 }
 
 fn shown(rollout: &Rollout) -> wire::Rollout {
@@ -272,7 +369,9 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
         written: rollout.written().unwrap_or_default().0,
         state: match &rollout.end {
             None => RolloutState::Running,
-            Some(End { is_undone: true, .. }) => RolloutState::Undone,
+            Some(End {
+                is_undone: true, ..
+            }) => RolloutState::Undone,
             Some(End { error, .. }) if error.is_empty() => RolloutState::Done,
             Some(_) => RolloutState::Failed,
         },
@@ -282,9 +381,16 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
 
 /// Stops and undoes the staged rollout of a prefix.
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, id) = (common::allowed_target(&api, &call)?.key, number(&call, "id")?.map(Index));
+    let (prefix, id) = (
+        common::allowed_target(&api, &call)?.key,
+        number(&call, "id")?.map(Index),
+    );
     let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
-    let stop = PushCommand::Stop { prefix, id, why: STOPPED_BY_HAND.to_owned() };
+    let stop = PushCommand::Stop {
+        prefix,
+        id,
+        why: STOPPED_BY_HAND.to_owned(),
+    };
     let write = options::write_of_keys(&call, &api.config)?;
     let written = common::propose(&api, Command::Push(stop), &write).await?;
     keys.name(&api).await;

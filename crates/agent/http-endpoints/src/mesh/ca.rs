@@ -47,7 +47,9 @@ struct LeafResponse<'a> {
 
 pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    api.mesh().require_enabled().map_err(|why| HttpError::from(why).with_meta())?;
+    api.mesh()
+        .require_enabled()
+        .map_err(|why| HttpError::from(why).with_meta())?;
     let is_pem = match call.params.get("pem") {
         "" => false,
         text => parse_bool(text).ok_or_else(|| HttpError::bad(messages::PEM_NOT_BOOLEAN))?,
@@ -55,7 +57,11 @@ pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let stored = StoredRoots::read(&api, options).await?;
     let (roots, meta) = (stored.shown(&api), stored.meta);
     if is_pem {
-        let chain: String = roots.roots.iter().map(|root| root.root_cert.as_str()).collect();
+        let chain: String = roots
+            .roots
+            .iter()
+            .map(|root| root.root_cert.as_str())
+            .collect();
         return Ok(meta.put(Reply::bytes(StatusCode::OK, TYPE_PEM, chain.into())));
     }
     Ok(meta.put(Reply::json(&roots, api.layout(&call.params))))
@@ -80,14 +86,21 @@ pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
     else {
         return Err(ClusterError::UnknownRequest.into());
     };
-    Ok(reply(&api, &call, &Opaque(json.expose().parse().unwrap_or_default())))
+    Ok(reply(
+        &api,
+        &call,
+        &Opaque(json.expose().parse().unwrap_or_default()),
+    ))
 }
 
 pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let sent: CaConfiguration = sent(&mut call).await?;
     options::own_datacenter(&call.params, &api.config)?;
     api.mesh().require_enabled()?;
-    let test_state = sent.config.as_ref().and_then(|config| config.get("test_state"));
+    let test_state = sent
+        .config
+        .as_ref()
+        .and_then(|config| config.get("test_state"));
     if sent.state.is_set() && Some(&sent.state.0) != test_state {
         return Err(HttpError::bad(
             "Provider State is read-only. It must be omitted or identical to the current value",
@@ -105,8 +118,12 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
         }
     }
     let warning = sent.config.as_ref().and_then(CaSettings::warning);
-    api.mesh().call(&call.caller, MeshCall::SetCaConfig(sorted_json(sent))).await?;
-    Ok(warning.iter().fold(Reply::done(), |reply, why| access::with_warning(reply, why)))
+    api.mesh()
+        .call(&call.caller, MeshCall::SetCaConfig(sorted_json(sent)))
+        .await?;
+    Ok(warning
+        .iter()
+        .fold(Reply::done(), |reply, why| access::with_warning(reply, why)))
 }
 
 fn sorted_json(sent: CaConfiguration) -> Secret<String> {
@@ -122,8 +139,12 @@ pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     control.require_enabled()?;
     let until = Instant::now() + wait.map(|wait| wait.max).unwrap_or_default();
     let (leaf, is_new) = loop {
-        let CurrentLeaf { leaf, is_new, change, .. } =
-            leaves::current(&control, &call.caller, &service, &[]).await?;
+        let CurrentLeaf {
+            leaf,
+            is_new,
+            change,
+            ..
+        } = leaves::current(&control, &call.caller, &service, &[]).await?;
         let is_over = Instant::now() >= until || api.lifecycle.ending.is_cancelled();
         if is_over || is_new || wait.is_none_or(|wait| wait.index.0 != leaf.index) {
             break (leaf, is_new);
@@ -146,5 +167,12 @@ pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         modify_index: leaf.index,
     };
     let cached = if is_new { Cached::Miss } else { Cached::Hit };
-    Ok(cached.put(Meta { index: leaf.index, ..Meta::default() }.put(reply(&api, &call, &shown)), 0))
+    Ok(cached.put(
+        Meta {
+            index: leaf.index,
+            ..Meta::default()
+        }
+        .put(reply(&api, &call, &shown)),
+        0,
+    ))
 }

@@ -29,15 +29,27 @@ pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let consistency = Options::parse(&call, &api.config)?.read.consistency;
     let service = &call.rest_or("Missing chain name")?;
     let overrides = overrides(&mut call).await?;
-    let given = call.params.find("compile-dc").filter(|name| !name.is_empty());
+    let given = call
+        .params
+        .find("compile-dc")
+        .filter(|name| !name.is_empty());
     let datacenter = given.unwrap_or(&api.config.node.datacenter);
-    let request = ChainRequest { service, subset: "", datacenter, overrides };
+    let request = ChainRequest {
+        service,
+        subset: "",
+        datacenter,
+        overrides,
+    };
     api.mesh().require_enabled()?;
-    let which = EntryQuery::Related { chains: vec![service.clone()], destinations: Vec::new() };
+    let which = EntryQuery::Related {
+        chains: vec![service.clone()],
+        destinations: Vec::new(),
+    };
     let mut found = Entries::read(&api, &call, which).await?;
     found.meta.effective = Some(consistency);
-    let chain =
-        ChainFacts::read(&api, &call.caller, service).await?.compile(&found.rows, &request)?;
+    let chain = ChainFacts::read(&api, &call.caller, service)
+        .await?
+        .compile(&found.rows, &request)?;
     found.reply(&Response { chain })
 }
 
@@ -57,5 +69,8 @@ async fn overrides(call: &mut Call) -> Result<ChainOverrides, HttpError> {
     if sent.mesh_gateway.mode.is_unknown() {
         return Err(HttpError::bad("Invalid OverrideMeshGateway.Mode parameter"));
     }
-    Ok(ChainOverrides { protocol: sent.protocol.to_lowercase(), ..sent })
+    Ok(ChainOverrides {
+        protocol: sent.protocol.to_lowercase(),
+        ..sent
+    })
 }

@@ -28,11 +28,23 @@ const UNDECODABLE: &str = "Request decoding failed";
 
 pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let entry = sent_entry(&mut call).await?;
-    let (name, json) = (format!("{}/{}", entry.kind(), entry.name()), entry.to_row().json);
+    let (name, json) = (
+        format!("{}/{}", entry.kind(), entry.name()),
+        entry.to_row().json,
+    );
     let related_kind = warnings::related_kind(&entry);
     // It may take a hundred times as much memory as its JSON, and many writes may wait.
     drop(entry);
-    if !write(&api, &call, EntryWrite::Put { json: json.clone(), cas: cas(&call)? }).await? {
+    if !write(
+        &api,
+        &call,
+        EntryWrite::Put {
+            json: json.clone(),
+            cas: cas(&call)?,
+        },
+    )
+    .await?
+    {
         return Ok(reply(&api, &call, &false));
     }
     let warnings = warnings_of(&api, &call, json.expose(), related_kind).await;
@@ -67,41 +79,65 @@ pub(super) async fn warnings_of(
             .map(|rows| rows.to_vec())
             .unwrap_or_default();
     }
-    let Ok(entry) = Entry::parse(json) else { return Vec::new() };
-    let related = rows.iter().filter_map(|row| Entry::parse(row.json.expose()).ok());
+    let Ok(entry) = Entry::parse(json) else {
+        return Vec::new();
+    };
+    let related = rows
+        .iter()
+        .filter_map(|row| Entry::parse(row.json.expose()).ok());
     let hidden = related_kind.and_then(|_| warnings::of_hidden_protocols(&entry, related));
-    warnings::for_writer(&entry).into_iter().chain(hidden).collect()
+    warnings::for_writer(&entry)
+        .into_iter()
+        .chain(hidden)
+        .collect()
 }
 
 pub(super) fn warn(reply: Reply, entry: &str, why: &str) -> Reply {
     if why.is_empty() {
         return reply;
     }
-    tracing::warn!(entry, why, "a configuration entry asks for something that Tribune does not do");
+    tracing::warn!(
+        entry,
+        why,
+        "a configuration entry asks for something that Tribune does not do"
+    );
     access::with_warning(reply, why)
 }
 
 pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let path = call.rest_text();
-    let incomplete =
-        || HttpError::new(StatusCode::NOT_FOUND, "Must provide both a kind and name to delete");
+    let incomplete = || {
+        HttpError::new(
+            StatusCode::NOT_FOUND,
+            "Must provide both a kind and name to delete",
+        )
+    };
     let (kind, name) = path.split_once('/').ok_or_else(incomplete)?;
     check_kind(kind, HttpError::bad)?;
     let (kind, name, cas) = (kind.to_owned(), name.to_owned(), cas(&call)?);
     let is_deleted = write(&api, &call, EntryWrite::Delete { kind, name, cas }).await?;
-    Ok(reply(&api, &call, &cas.map_or(json!({}), |_| is_deleted.into())))
+    Ok(reply(
+        &api,
+        &call,
+        &cas.map_or(json!({}), |_| is_deleted.into()),
+    ))
 }
 
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Options::parse(&call, &api.config)?;
     tribune_http_api::options::own_datacenter(&call.params, &api.config)?;
     let path = call.rest_text();
-    let Some((kind, name)) = path.split_once('/') else { return list(&api, &call, &path).await };
+    let Some((kind, name)) = path.split_once('/') else {
+        return list(&api, &call, &path).await;
+    };
     check_kind(kind, HttpError::internal)?;
     let found = Entries::read(
         &api,
         &call,
-        EntryQuery::Get { kind: kind.to_owned(), name: name.to_owned() },
+        EntryQuery::Get {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+        },
     )
     .await?;
     match found.rows.first().map(|row| entry::shown(row)) {
@@ -126,31 +162,52 @@ async fn list(api: &Api, call: &Call, kind: &str) -> Result<Reply, HttpError> {
     let found = Entries::read(api, call, EntryQuery::List(kind.to_owned())).await?;
     found.reply_with(|rows, memory| {
         let all = rows.iter().map(|row| ((), entry::shown(row)));
-        with_matching(filter, all, |(_, shown)| Selectors::of(shown), |all| memory.list(all))?
+        with_matching(
+            filter,
+            all,
+            |(_, shown)| Selectors::of(shown),
+            |all| memory.list(all),
+        )?
     })
 }
 
 fn check_kind(kind: &str, error: fn(String) -> HttpError) -> Result<(), HttpError> {
-    Entry::empty(kind).map(drop).map_err(|why| error(why.to_string()))
+    Entry::empty(kind)
+        .map(drop)
+        .map_err(|why| error(why.to_string()))
 }
 
 pub(super) fn cas(call: &Call) -> Result<Option<u64>, HttpError> {
-    let invalid =
-        |text| HttpError::internal(format!("strconv.ParseUint: parsing {text:?}: invalid syntax"));
-    call.params.find("cas").map(|text| parse_u64(text).ok_or_else(|| invalid(text))).transpose()
+    let invalid = |text| {
+        HttpError::internal(format!(
+            "strconv.ParseUint: parsing {text:?}: invalid syntax"
+        ))
+    };
+    call.params
+        .find("cas")
+        .map(|text| parse_u64(text).ok_or_else(|| invalid(text)))
+        .transpose()
 }
 
 pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let found = Entries::read(&api, &call, EntryQuery::List(kind::EXPORTS.to_owned())).await?;
-    let entry: ExportedServices = found.rows.first().map(|row| read_row(row)).unwrap_or_default();
-    found.reply(&Vec::from_iter(entry.services.into_iter().map(entry::ApiExport::from)))
+    let entry: ExportedServices = found
+        .rows
+        .first()
+        .map(|row| read_row(row))
+        .unwrap_or_default();
+    found.reply(&Vec::from_iter(
+        entry.services.into_iter().map(entry::ApiExport::from),
+    ))
 }
 
 /// The services of other clusters: none, since there are no peerings.
 pub async fn imported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let shared = api.ask(tribune_state::Query::System, &options).await?;
-    Ok(api.meta(&shared, &options).put(reply(&api, &call, &json!([]))))
+    Ok(api
+        .meta(&shared, &options)
+        .put(reply(&api, &call, &json!([]))))
 }
 
 #[derive(Default, Deserialize)]
@@ -177,12 +234,21 @@ struct FormerHolder {
 
 pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let Assignment { service, addresses } = sent(&mut call).await?;
-    if let Some(text) = addresses.iter().find(|text| text.parse::<IpAddr>().is_err()) {
-        return Err(HttpError::internal(format!("{text:?} is not an IP address")));
+    if let Some(text) = addresses
+        .iter()
+        .find(|text| text.parse::<IpAddr>().is_err())
+    {
+        return Err(HttpError::internal(format!(
+            "{text:?} is not an IP address"
+        )));
     }
-    if lookup::ask(&api, &call.caller, query::virtual_address(service.as_str().into()))
-        .await?
-        .is_none()
+    if lookup::ask(
+        &api,
+        &call.caller,
+        query::virtual_address(service.as_str().into()),
+    )
+    .await?
+    .is_none()
     {
         return Ok(reply(&api, &call, &AssignmentResult::default()));
     }
@@ -193,11 +259,15 @@ pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, Ht
             .into_iter()
             .map(|key| key.name)
             .filter(|name| !name.eq_ignore_ascii_case(&service));
-        others
-            .extend(names.map(|name| FormerHolder { service_name: ServiceRef { name }, peer: "" }));
+        others.extend(names.map(|name| FormerHolder {
+            service_name: ServiceRef { name },
+            peer: "",
+        }));
     }
-    let result =
-        AssignmentResult { found: true, unassigned_from: (!others.is_empty()).then_some(others) };
+    let result = AssignmentResult {
+        found: true,
+        unassigned_from: (!others.is_empty()).then_some(others),
+    };
     let why = "these addresses have no effect: Tribune has no transparent proxy";
     Ok(warn(reply(&api, &call, &result), &service, why))
 }

@@ -70,7 +70,10 @@ impl Declarations<'_> {
         let mut declared = Declared::default();
         let mut last_upstreams = SortedMap::new();
         let selection = service.map(|service| Selection::new(self.entries, service));
-        for proxy in self.sidecars(selection.as_ref()).chain(self.gateways(selection.as_ref())) {
+        for proxy in self
+            .sidecars(selection.as_ref())
+            .chain(self.gateways(selection.as_ref()))
+        {
             // Most sidecars of a service have the same upstreams, and each plan takes time.
             let upstreams = proxy.proxy.upstreams.clone();
             let earlier = last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams);
@@ -110,8 +113,15 @@ impl Declarations<'_> {
     }
 
     fn wildcard(&self) -> Vec<String> {
-        let is_used = self.entries.list(kind::INGRESS).iter().any(|row| row.links_to(WILDCARD));
-        wildcard_services(ProxyKind::IngressGateway, if is_used { self.catalog } else { &[] })
+        let is_used = self
+            .entries
+            .list(kind::INGRESS)
+            .iter()
+            .any(|row| row.links_to(WILDCARD));
+        wildcard_services(
+            ProxyKind::IngressGateway,
+            if is_used { self.catalog } else { &[] },
+        )
     }
 
     /// The sidecars that can make a call of, or to, the service.
@@ -119,7 +129,9 @@ impl Declarations<'_> {
         let is_involved = move |proxy: &Registration| {
             let related = plan::related_services(&proxy.proxy);
             selection.is_none_or(|selection| {
-                related.iter().any(|name| selection.is_reached_through(name))
+                related
+                    .iter()
+                    .any(|name| selection.is_reached_through(name))
             })
         };
         let rows = self.catalog.iter().map(|instance| &*instance.service);
@@ -136,12 +148,20 @@ impl Declarations<'_> {
             rows.retain(|row| {
                 row.name.eq_ignore_ascii_case(selection.service)
                     || row.links_to(WILDCARD)
-                    || row.links.iter().any(|link| selection.is_reached_through(link))
+                    || row
+                        .links
+                        .iter()
+                        .any(|link| selection.is_reached_through(link))
             });
         }
         rows.into_iter().filter_map(|row| {
             let (kind, service) = (row.kind.clone(), row.name.clone());
-            Registration::try_from(NodeService { kind, service, ..NodeService::default() }).ok()
+            Registration::try_from(NodeService {
+                kind,
+                service,
+                ..NodeService::default()
+            })
+            .ok()
         })
     }
 }
@@ -155,7 +175,10 @@ pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbo
     }
     let ways = Selection::new(entries, service).ways;
     let services = ways.into_iter().map(ServiceName::from).collect_set();
-    Some(Neighbourhood { services, has_callers: true })
+    Some(Neighbourhood {
+        services,
+        has_callers: true,
+    })
 }
 
 /// One service, and the services through which a call can reach it.
@@ -168,7 +191,10 @@ struct Selection<'a> {
 impl<'a> Selection<'a> {
     fn new(entries: &EntryTables, service: &'a str) -> Selection<'a> {
         let names = with_dependants(entries, service);
-        Selection { service, ways: names.iter().map(|name| name.to_ascii_lowercase()).collect() }
+        Selection {
+            service,
+            ways: names.iter().map(|name| name.to_ascii_lowercase()).collect(),
+        }
     }
 
     fn is_reached_through(&self, name: &str) -> bool {

@@ -33,7 +33,14 @@ pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/config")?;
     options::refuse_tenancy(&call)?;
     let refusal = |call: &Call, refused: String| {
-        Ok(reply(&api, call, &EntryDryRun { refused, ..EntryDryRun::default() }))
+        Ok(reply(
+            &api,
+            call,
+            &EntryDryRun {
+                refused,
+                ..EntryDryRun::default()
+            },
+        ))
     };
     let (json, related_kind) = match sent_entry(&mut call).await {
         Ok(entry) => (entry.to_row().json, warnings::related_kind(&entry)),
@@ -44,7 +51,10 @@ pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     };
     let mut memory = AnswerMemory::new(&api, &call);
     memory.add(WRITE_COPIES * json.expose().len())?;
-    let write = EntryWrite::Put { json: json.clone(), cas: cas(&call)? };
+    let write = EntryWrite::Put {
+        json: json.clone(),
+        cas: cas(&call)?,
+    };
     match api.mesh().call(&call.caller, MeshCall::DryRun(write)).await {
         Ok(MeshOutcome::Written(_)) => {}
         Ok(_) => return refusal(&call, CAS_FAILED.to_owned()),

@@ -80,13 +80,21 @@ pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let catalog = lookup::ask(&api, &call.caller, query::all_instances()).await?;
     let mut links_by_service = HashMap::<&str, Vec<&GatewayService>>::new();
     for link in &links {
-        links_by_service.entry(&link.service.name).or_default().push(link);
+        links_by_service
+            .entry(&link.service.name)
+            .or_default()
+            .push(link);
     }
     let mut shown = Vec::new();
     for summary in summaries(&catalog, datacenter) {
-        let Some(own) = links_by_service.get(summary.name.as_str()) else { continue };
+        let Some(own) = links_by_service.get(summary.name.as_str()) else {
+            continue;
+        };
         let address = |link: &&GatewayService| {
-            format!("{}.ingress.{datacenter}.{domain}:{}", summary.name, link.port)
+            format!(
+                "{}.ingress.{datacenter}.{domain}:{}",
+                summary.name, link.port
+            )
         };
         let addresses = Vec::from_iter(own.iter().filter(|link| link.port != 0).map(address));
         shown.push(LinkedSummary::new(summary, addresses));
@@ -96,8 +104,10 @@ pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (found, links) = links_for_ui(&api, &call).await?;
-    let mut destinations: BTreeSet<String> =
-        links.iter().map(|link| link.service.name.to_ascii_lowercase()).collect();
+    let mut destinations: BTreeSet<String> = links
+        .iter()
+        .map(|link| link.service.name.to_ascii_lowercase())
+        .collect();
     if !destinations.is_empty() {
         destinations.insert(WILDCARD.to_owned());
     }

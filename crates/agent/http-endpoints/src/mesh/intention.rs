@@ -57,35 +57,63 @@ struct Selectors {
 static MODEL: Model = Model::new::<Selectors>("intention", |name| vec![name]);
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let filter =
-        require_enabled(&api).and_then(|()| filter(&call, &MODEL)).map_err(HttpError::with_meta)?;
+    let filter = require_enabled(&api)
+        .and_then(|()| filter(&call, &MODEL))
+        .map_err(HttpError::with_meta)?;
     let found = Entries::read(&api, &call, EntryQuery::List(kind::INTENTIONS.to_owned())).await?;
     found.reply_with(|rows, memory| {
-        let all = rows.iter().flat_map(Intention::of_row).map(|own| (own.rank(), own.shown()));
-        with_matching(filter, all, |(_, shown)| recode::<Selectors>(shown), |all| memory.list(all))?
+        let all = rows
+            .iter()
+            .flat_map(Intention::of_row)
+            .map(|own| (own.rank(), own.shown()));
+        with_matching(
+            filter,
+            all,
+            |(_, shown)| recode::<Selectors>(shown),
+            |all| memory.list(all),
+        )?
     })
 }
 
 pub async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let sent = sent_intention(&mut call).await?;
     if !sent.id.is_empty() {
-        return Err(HttpError::internal("ID must be empty when creating a new intention"));
+        return Err(HttpError::internal(
+            "ID must be empty when creating a new intention",
+        ));
     }
-    change(&api, &call, IntentionWrite::Put, sent, &random_uuid().to_string()).await
+    change(
+        &api,
+        &call,
+        IntentionWrite::Put,
+        sent,
+        &random_uuid().to_string(),
+    )
+    .await
 }
 
 pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let id = &call.rest_text().to_lowercase();
     match call.method {
         Method::GET if is_uuid(id) => {
-            one(&api, &call, id, &|intention| intention.source.legacy_id == *id).await
+            one(&api, &call, id, &|intention| {
+                intention.source.legacy_id == *id
+            })
+            .await
         }
         Method::GET => Err(HttpError::bad(NOT_AN_ID)),
-        _ if !is_uuid(id) => {
-            Err(HttpError::internal(format!("Intention lookup failed: {NOT_AN_ID}")))
-        }
+        _ if !is_uuid(id) => Err(HttpError::internal(format!(
+            "Intention lookup failed: {NOT_AN_ID}"
+        ))),
         Method::DELETE => {
-            change(&api, &call, IntentionWrite::Delete, ApiIntention::default(), id).await
+            change(
+                &api,
+                &call,
+                IntentionWrite::Delete,
+                ApiIntention::default(),
+                id,
+            )
+            .await
         }
         _ => {
             let sent = sent_intention(&mut call).await?;
@@ -133,7 +161,11 @@ async fn one(
     require_enabled(api)?;
     let mut found = Entries::read(api, call, EntryQuery::List(kind::INTENTIONS.to_owned())).await?;
     found.rows.retain(|row| row.json.expose().contains(hint));
-    let intention = found.rows.iter().flat_map(Intention::of_row).find(is_wanted);
+    let intention = found
+        .rows
+        .iter()
+        .flat_map(Intention::of_row)
+        .find(is_wanted);
     let intention =
         intention.ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, "Intention not found"))?;
     found.reply(&intention.shown())
@@ -148,16 +180,25 @@ async fn change(
     id: &str,
 ) -> Result<Reply, HttpError> {
     require_enabled(api)?;
-    let now =
-        if id.is_empty() { String::new() } else { GoTime::from_unix_ms(wall_ms()).to_string() };
+    let now = if id.is_empty() {
+        String::new()
+    } else {
+        GoTime::from_unix_ms(wall_ms()).to_string()
+    };
     sent.id = id.to_owned();
     sent.created_at = now.clone();
     sent.updated_at = now;
     call.notes.name("source", &sent.source_name);
     call.notes.name("destination", &sent.destination_name);
     call.notes.name("action", sent.action.as_str());
-    if sent.permissions.iter().any(|permission| permission.jwt.is_set()) {
-        return Err(HttpError::internal("Tribune cannot verify a JWT in the mesh"));
+    if sent
+        .permissions
+        .iter()
+        .any(|permission| permission.jwt.is_set())
+    {
+        return Err(HttpError::internal(
+            "Tribune cannot verify a JWT in the mesh",
+        ));
     }
     let json = codec::encode(&sent).to_string();
     // It takes much more memory than its JSON, and many writes may wait.
@@ -183,16 +224,29 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     };
     required(&call, "name")?;
-    let services =
-        call.params.all("name").map(|name| service("name", name)).collect::<Result<Vec<_>, _>>()?;
+    let services = call
+        .params
+        .all("name")
+        .map(|name| service("name", name))
+        .collect::<Result<Vec<_>, _>>()?;
     if services.len() > NAMES_MAX {
-        return Err(HttpError::bad(format!("more than {NAMES_MAX} names in one request")));
+        return Err(HttpError::bad(format!(
+            "more than {NAMES_MAX} names in one request"
+        )));
     }
-    let which = EntryQuery::Intentions { services: services.clone(), by_source };
+    let which = EntryQuery::Intentions {
+        services: services.clone(),
+        by_source,
+    };
     let mut found = Entries::read(&api, &call, which).await?;
     found.meta.effective = Some(Options::parse(&call, &api.config)?.read.consistency);
-    let is_match =
-        |own: &Intention, name: &str| if by_source { own.is_from(name) } else { own.is_to(name) };
+    let is_match = |own: &Intention, name: &str| {
+        if by_source {
+            own.is_from(name)
+        } else {
+            own.is_to(name)
+        }
+    };
     // The answer has an entry once for each name that matches it.
     found.rows.order_by_cached_key(|row| row.key());
     found.rows.dedup_by_key(|row| row.key());
@@ -204,20 +258,34 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     let (mut all, layout) = (Vec::new(), api.layout(&call.params));
     for intention in found.rows.iter().flat_map(Intention::of_row) {
-        let count = names.iter().filter(|(_, name)| is_match(&intention, name)).count();
+        let count = names
+            .iter()
+            .filter(|(_, name)| is_match(&intention, name))
+            .count();
         if count > 0 {
             let shown = intention.shown();
             let decoded = size_of::<(Intention, ApiIntention)>() + intention.source.heap_bytes();
             // Both are in lists that may be half empty.
-            found.memory.add(2 * (decoded + count * to_json(&[[&shown]], layout).len()))?;
+            found
+                .memory
+                .add(2 * (decoded + count * to_json(&[[&shown]], layout).len()))?;
             all.push((intention, shown));
         }
     }
     all.order_by_cached_key(|(own, _)| own.rank());
     let matches_of = |name: &str| {
-        Vec::from_iter(all.iter().filter(|(own, _)| is_match(own, name)).map(|(_, shown)| shown))
+        Vec::from_iter(
+            all.iter()
+                .filter(|(own, _)| is_match(own, name))
+                .map(|(_, shown)| shown),
+        )
     };
-    found.reply(&Matches(names.iter().map(|(given, name)| (*given, matches_of(name))).collect()))
+    found.reply(&Matches(
+        names
+            .iter()
+            .map(|(given, name)| (*given, matches_of(name)))
+            .collect(),
+    ))
 }
 
 /// A map in the order of the request.
@@ -234,10 +302,15 @@ pub async fn check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let [source, destination] = pair(&call)?;
     let source_type = call.params.get("source-type");
     if !["", "consul"].contains(&source_type) {
-        return Err(HttpError::internal(format!("unsupported SourceType: {source_type:?}")));
+        return Err(HttpError::internal(format!(
+            "unsupported SourceType: {source_type:?}"
+        )));
     }
     let found = Entries::read(&api, &call, of_destination(&destination)).await?;
-    let pair = intention::Call { source: &source, destination: &destination };
+    let pair = intention::Call {
+        source: &source,
+        destination: &destination,
+    };
     let allowed = match Intention::find(&EntryTables::of(&found.rows), pair) {
         Some(intention) => intention.allows(),
         None => api.mesh().allows_by_default().await?,
@@ -264,16 +337,22 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
     if target.is_empty() {
         return Err(HttpError::bad("Target service must be specified"));
     }
-    let client = ServiceIdentity::parse(&sent.client_cert_uri)
-        .ok_or(HttpError::bad("ClientCertURI not a valid Connect identifier"))?;
-    access::rights(&api, &call.caller).await?.require(Resource::Service.write(target))?;
+    let client = ServiceIdentity::parse(&sent.client_cert_uri).ok_or(HttpError::bad(
+        "ClientCertURI not a valid Connect identifier",
+    ))?;
+    access::rights(&api, &call.caller)
+        .await?
+        .require(Resource::Service.write(target))?;
     require_enabled(&api).map_err(|why| {
         HttpError::internal(format!("failed getting intention match: {}", why.text))
     })?;
     let rows = lookup::ask(&api, &call.caller, query::entries(of_destination(target))).await?;
     let (is_authorized, reason) = match Intention::find(
         &EntryTables::of(&rows),
-        intention::Call { source: &client.service, destination: target },
+        intention::Call {
+            source: &client.service,
+            destination: target,
+        },
     ) {
         Some(intention) => (intention.allows(), intention.reason()),
         None => (
@@ -281,17 +360,33 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
             "Default behavior configured by ACLs".to_owned(),
         ),
     };
-    let cached = api.caches.reads.note(&(&of_destination(target), &call.caller), false);
-    Ok(cached.put(reply(&api, &call, &json!({ "Authorized": is_authorized, "Reason": reason })), 0))
+    let cached = api
+        .caches
+        .reads
+        .note(&(&of_destination(target), &call.caller), false);
+    Ok(cached.put(
+        reply(
+            &api,
+            &call,
+            &json!({ "Authorized": is_authorized, "Reason": reason }),
+        ),
+        0,
+    ))
 }
 
 fn of_destination(name: &str) -> EntryQuery {
-    EntryQuery::Related { chains: Vec::new(), destinations: vec![name.to_owned()] }
+    EntryQuery::Related {
+        chains: Vec::new(),
+        destinations: vec![name.to_owned()],
+    }
 }
 
 fn pair(call: &Call) -> Result<[String; 2], HttpError> {
     let (source, destination) = (required(call, "source")?, required(call, "destination")?);
-    Ok([service("source", source)?, service("destination", destination)?])
+    Ok([
+        service("source", source)?,
+        service("destination", destination)?,
+    ])
 }
 
 fn required<'a>(call: &'a Call, name: &str) -> Result<&'a str, HttpError> {
@@ -331,8 +426,9 @@ async fn sent_intention(call: &mut Call) -> Result<ApiIntention, HttpError> {
         ("SourcePartition", &sent.source_partition),
         ("DestinationPartition", &sent.destination_partition),
     ];
-    let foreign =
-        scopes.into_iter().find(|(_, scope)| !["", "default", "*"].contains(&scope.as_str()));
+    let foreign = scopes
+        .into_iter()
+        .find(|(_, scope)| !["", "default", "*"].contains(&scope.as_str()));
     match foreign.map(|(key, _)| key) {
         Some(key) => Err(HttpError::bad(format!("{key} can only be \"default\""))),
         None => Ok(sent),

@@ -66,8 +66,10 @@ impl Entries {
             } else {
                 Cached::No
             };
-            let rows =
-                api.read(query::entries(which), &options).await.map_err(HttpError::with_meta)?;
+            let rows = api
+                .read(query::entries(which), &options)
+                .await
+                .map_err(HttpError::with_meta)?;
             let mut memory = AnswerMemory::new(api, call);
             // A server shares the rows with its state.
             let is_copy = !api.config.role.server || api.membership.is_remote;
@@ -75,7 +77,12 @@ impl Entries {
                 |row: &Arc<EntryRow>| size_of_val(row) + if is_copy { row.bytes() } else { 0 };
             memory.add(rows.iter().map(bytes).sum())?;
             let meta = api.meta(rows.shared(), &options);
-            Ok(Entries { rows: rows.to_vec(), meta, cached, memory })
+            Ok(Entries {
+                rows: rows.to_vec(),
+                meta,
+                cached,
+                memory,
+            })
         })
     }
 
@@ -88,7 +95,9 @@ impl Entries {
         self,
         make: impl FnOnce(&[Arc<EntryRow>], AnswerMemory) -> Result<Reply, HttpError>,
     ) -> Result<Reply, HttpError> {
-        Ok(self.cached.put(self.meta.put(make(&self.rows, self.memory)?), 0))
+        Ok(self
+            .cached
+            .put(self.meta.put(make(&self.rows, self.memory)?), 0))
     }
 }
 
@@ -105,11 +114,17 @@ async fn write(api: &Api, call: &Call, write: EntryWrite) -> Result<bool, HttpEr
         EntryWrite::Intention(_, json) => memory.add(WRITE_COPIES * json.len())?,
         EntryWrite::Delete { .. } | EntryWrite::Addresses(..) => {}
     }
-    let MeshOutcome::Written(keys) = api.mesh().call(&call.caller, MeshCall::Write(write)).await?
+    let MeshOutcome::Written(keys) = api
+        .mesh()
+        .call(&call.caller, MeshCall::Write(write))
+        .await?
     else {
         return Ok(false);
     };
-    keys.iter().for_each(|key| call.notes.name("changed", &format!("{}/{}", key.kind, key.name)));
+    keys.iter().for_each(|key| {
+        call.notes
+            .name("changed", &format!("{}/{}", key.kind, key.name))
+    });
     Ok(true)
 }
 

@@ -23,15 +23,29 @@ impl CatalogPart {
         wanted: Option<Neighbourhood>,
         options: &Options,
     ) -> Result<CatalogPart, HttpError> {
-        let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..*options };
+        let at_once = Options {
+            read: Read {
+                wait: None,
+                ..options.read.clone()
+            },
+            ..*options
+        };
         if let Some(part) = wanted.map(query::neighbourhood) {
             match api.read(part, &at_once).await {
                 Err(error) if may_be_earlier_server(&error) => {}
-                answer => return Ok(CatalogPart { instances: answer?, is_whole: false }),
+                answer => {
+                    return Ok(CatalogPart {
+                        instances: answer?,
+                        is_whole: false,
+                    });
+                }
             }
         }
         let instances = api.read(query::all_instances(), &at_once).await?;
-        Ok(CatalogPart { instances, is_whole: true })
+        Ok(CatalogPart {
+            instances,
+            is_whole: true,
+        })
     }
 
     /// The part with these services and their sidecars. The whole catalog is not read again.
@@ -42,10 +56,21 @@ impl CatalogPart {
         options: &Options,
     ) -> Result<CatalogPart, HttpError> {
         if self.is_whole {
-            return Ok(CatalogPart { instances: self.instances.share(), is_whole: true });
+            return Ok(CatalogPart {
+                instances: self.instances.share(),
+                is_whole: true,
+            });
         }
         let services = names.into_iter().map(ServiceName::from).collect_set();
-        CatalogPart::read(api, Some(Neighbourhood { services, has_callers: false }), options).await
+        CatalogPart::read(
+            api,
+            Some(Neighbourhood {
+                services,
+                has_callers: false,
+            }),
+            options,
+        )
+        .await
     }
 
     /// True if access control has left instances out.
@@ -56,5 +81,7 @@ impl CatalogPart {
 
 /// A follower with a stalled disk reports `AnswerTooLong` if its leader cannot decode the query.
 fn may_be_earlier_server(error: &HttpError) -> bool {
-    [ClusterError::UnknownRequest, ClusterError::AnswerTooLong].map(HttpError::from).contains(error)
+    [ClusterError::UnknownRequest, ClusterError::AnswerTooLong]
+        .map(HttpError::from)
+        .contains(error)
 }

@@ -70,18 +70,30 @@ fn described(json: &str) -> Result<Registration, HttpError> {
         json.as_bytes(),
         tribune_api::decode::Unknown::Ignore,
     );
-    let proxy = service.ok().and_then(|service| Registration::try_from(service).ok());
+    let proxy = service
+        .ok()
+        .and_then(|service| Registration::try_from(service).ok());
     let sidecar = proxy.filter(|proxy| proxy.kind == ProxyKind::Sidecar);
-    sidecar.ok_or(HttpError::bad("the parameter service is not a sidecar in JSON"))
+    sidecar.ok_or(HttpError::bad(
+        "the parameter service is not a sidecar in JSON",
+    ))
 }
 
 pub async fn xds_clients(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    Ok(Reply::json(&api.monitoring.xds.status(), api.layout(&call.params)))
+    Ok(Reply::json(
+        &api.monitoring.xds.status(),
+        api.layout(&call.params),
+    ))
 }
 
 pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let report = Report::deserialize(&body(&mut call, DECODE_FAILED).await?);
-    accept(api, call.caller, report.map_err(|why| HttpError::bad(why.to_string()))?).await?;
+    accept(
+        api,
+        call.caller,
+        report.map_err(|why| HttpError::bad(why.to_string()))?,
+    )
+    .await?;
     Ok(Reply::done())
 }
 
@@ -100,9 +112,11 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
                     )
                     .await?;
             }
-            (Report::Calls(service, sources), _) => {
-                drop(api.cluster.signal(Signal::ReportTraffic(service, sources), caller).await?)
-            }
+            (Report::Calls(service, sources), _) => drop(
+                api.cluster
+                    .signal(Signal::ReportTraffic(service, sources), caller)
+                    .await?,
+            ),
             (Report::Traffic(calls), _) => report_calls(&api, caller, calls).await?,
             (Report::Applied(version), _) => api.caches.mesh.roster.confirm(version, None),
             (Report::AppliedInPart(version, why), _) => {
@@ -122,12 +136,19 @@ async fn report_calls(
     mut calls: Box<CallReport>,
 ) -> Result<(), ClusterError> {
     for sent in &mut calls.sent {
-        if sent.datacenter.eq_ignore_ascii_case(&api.config.node.datacenter) {
+        if sent
+            .datacenter
+            .eq_ignore_ascii_case(&api.config.node.datacenter)
+        {
             sent.datacenter.clear();
         }
     }
     let plain = Signal::ReportTraffic(calls.service.clone(), calls.counts());
-    match api.cluster.signal(Signal::ReportCalls(calls), caller.clone()).await {
+    match api
+        .cluster
+        .signal(Signal::ReportCalls(calls), caller.clone())
+        .await
+    {
         Err(ClusterError::UnknownRequest) => api.cluster.signal(plain, caller).await.map(drop),
         outcome => outcome.map(drop),
     }
@@ -146,7 +167,10 @@ pub(crate) async fn add_defaults(
     let proxy: ConnectProxy = recode(&service.proxy);
     let mut chains = plan::related_services(&proxy);
     chains.retain(|name| rights.allows(Resource::Service.read(name)));
-    let typed = query::entries(EntryQuery::Related { chains, destinations: Vec::new() });
+    let typed = query::entries(EntryQuery::Related {
+        chains,
+        destinations: Vec::new(),
+    });
     let Ok(Ok(rows)) = timeout(DEFAULTS_WAIT_MAX, lookup::ask(api, caller, typed.clone())).await
     else {
         return boxed(sleep(DEFAULTS_WAIT_MAX));

@@ -29,26 +29,49 @@ struct ResourceWrite {
 pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let kind = kind::EXPORT_RESOURCE.to_owned();
     let name = call.rest_or("Missing resource name")?;
-    let cas =
-        call.params.find("version").filter(|text| !text.is_empty()).map(str::parse).transpose();
+    let cas = call
+        .params
+        .find("version")
+        .filter(|text| !text.is_empty())
+        .map(str::parse)
+        .transpose();
     let cas = cas.map_err(|_| HttpError::bad("the version is not a number"))?;
     let mut warnings = Vec::new();
     let change = match call.method {
         Method::GET => None,
-        Method::DELETE => Some(EntryWrite::Delete { kind: kind.clone(), name: name.clone(), cas }),
+        Method::DELETE => Some(EntryWrite::Delete {
+            kind: kind.clone(),
+            name: name.clone(),
+            cas,
+        }),
         _ => {
-            let ResourceWrite { data, metadata, owner } = sent(&mut call).await?;
+            let ResourceWrite {
+                data,
+                metadata,
+                owner,
+            } = sent(&mut call).await?;
             let name = name.clone();
-            let entry =
-                Entry::from(ExportResource { name, data, metadata, owner, ..Default::default() });
+            let entry = Entry::from(ExportResource {
+                name,
+                data,
+                metadata,
+                owner,
+                ..Default::default()
+            });
             warnings = warnings::of_entry(&entry);
-            Some(EntryWrite::Put { json: entry.to_row().json, cas })
+            Some(EntryWrite::Put {
+                json: entry.to_row().json,
+                cas,
+            })
         }
     };
     if let Some(change) = change
         && !write(&api, &call, change).await?
     {
-        return Err(HttpError::new(StatusCode::CONFLICT, "the resource has another version"));
+        return Err(HttpError::new(
+            StatusCode::CONFLICT,
+            "the resource has another version",
+        ));
     }
     if call.method == Method::DELETE {
         return Ok(reply(&api, &call, &json!({})));

@@ -37,15 +37,32 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     let options = Options::parse(&call, &api.config)?;
     let all_entries = query::entries(EntryQuery::List(String::new()));
     // No node has the empty name, so this reads only the index of the whole catalog.
-    let Both { first: whole, second: rows, mut meta } =
-        read_both(&api, query::node_info(NodeName::default()), all_entries, &options).await?;
+    let Both {
+        first: whole,
+        second: rows,
+        mut meta,
+    } = read_both(
+        &api,
+        query::node_info(NodeName::default()),
+        all_entries,
+        &options,
+    )
+    .await?;
     let (entries, datacenter) = (&EntryTables::of(&rows), &api.config.node.datacenter);
     let callers = CatalogPart::read(&api, needed_for(entries, &name), &options).await?;
     let mut memory = AnswerMemory::new(&api, &call);
-    let declarations = Declarations { entries, catalog: &callers.instances, datacenter };
+    let declarations = Declarations {
+        entries,
+        catalog: &callers.instances,
+        datacenter,
+    };
     let pairs = declarations.pairs(Some(&name), &mut memory)?.pairs;
     let mut ends = vec![&*name];
-    ends.extend(pairs.iter().flat_map(|pair| [&*pair.source, &*pair.destination]));
+    ends.extend(
+        pairs
+            .iter()
+            .flat_map(|pair| [&*pair.source, &*pair.destination]),
+    );
     let neighbours = callers.with_services(&api, ends, &options).await?;
     // Without servers, a client agent answers from copies of different ages.
     for part in [&callers, &neighbours] {
@@ -56,14 +73,18 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         }
     }
     meta.is_filtered = callers.is_filtered() || neighbours.is_filtered();
-    let outgoing = pairs.iter().filter(|pair| pair.is_from(&name) && pair.datacenter.is_empty());
+    let outgoing = pairs
+        .iter()
+        .filter(|pair| pair.is_from(&name) && pair.datacenter.is_empty());
     let incoming = pairs.iter().filter(|pair| pair.leads_to(&name));
     let summarize = |names: Vec<&str>| summaries_of(&names, &neighbours.instances, datacenter);
     let own_protocol = entries.find_or_empty::<ServiceDefaults>(&name).protocol;
     let protocol = own_protocol.or(entries.proxy_defaults().protocol()).known();
     let topology = ServiceTopology {
         protocol: protocol.unwrap_or_default().to_string(),
-        transparent_proxy: summarize(vec![&name]).iter().any(|own| own.transparent_proxy),
+        transparent_proxy: summarize(vec![&name])
+            .iter()
+            .any(|own| own.transparent_proxy),
         upstreams: summarize(outgoing.map(|pair| &*pair.destination).collect()),
         downstreams: summarize(incoming.map(|pair| &*pair.source).collect()),
         filtered_by_acls: meta.is_filtered,

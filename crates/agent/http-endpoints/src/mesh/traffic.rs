@@ -53,10 +53,17 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     service.map_or(Ok(()), |name| rights.require(Resource::Service.read(name)))?;
     let mut all = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
     let (entries, datacenter) = (&EntryTables::of(&all.rows), &api.config.node.datacenter);
-    let stale = Options { read: Read::stale(&call.caller), ..Options::default() };
+    let stale = Options {
+        read: Read::stale(&call.caller),
+        ..Options::default()
+    };
     let needed = service.and_then(|service| needed_for(entries, service));
     let callers = CatalogPart::read(&api, needed, &stale).await?;
-    let declarations = Declarations { entries, catalog: &callers.instances, datacenter };
+    let declarations = Declarations {
+        entries,
+        catalog: &callers.instances,
+        datacenter,
+    };
     let mut pairs = SortedMap::<Pair, Evidence>::new();
     let declared = declarations.pairs(service, &mut all.memory)?;
     for pair in declared.pairs {
@@ -78,7 +85,10 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
     let via = routed_callers(declared.via, &filter);
-    let ends = pairs.keys().flat_map(|pair| [&*pair.source, &*pair.destination]).collect();
+    let ends = pairs
+        .keys()
+        .flat_map(|pair| [&*pair.source, &*pair.destination])
+        .collect();
     let neighbours = callers.with_services(&api, ends, &stale).await?;
     let hides_instances = callers.is_filtered() || neighbours.is_filtered();
     let catalog = neighbours.instances;
@@ -89,10 +99,18 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let incomplete = Vec::from_iter(uncounted.map(|(pair, _)| pair.destination));
     let mut destinations = Vec::from_iter(pairs.keys().map(|pair| pair.destination.clone()));
     destinations.dedup();
-    let intentions = EntryQuery::Intentions { services: destinations, by_source: false };
+    let intentions = EntryQuery::Intentions {
+        services: destinations,
+        by_source: false,
+    };
     let found = Entries::read(&api, &call, intentions).await?;
     let default_action = Verdict::of(api.mesh().allows_by_default().await?);
-    let services = services(&pairs, &catalog, &Announcements::read(&api), hides_instances);
+    let services = services(
+        &pairs,
+        &catalog,
+        &Announcements::read(&api),
+        hides_instances,
+    );
     if service.is_some() && span.is_some() {
         // A pair that is only declared has an hour without calls.
         for evidence in pairs.values_mut() {
@@ -101,8 +119,14 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     mark_tcp(&mut pairs, entries, &catalog);
     let pairs = judged(pairs, &EntryTables::of(&found.rows), default_action);
-    let reply =
-        all.memory.json(&Traffic { default_action, pairs, incomplete, services, via, span })?;
+    let reply = all.memory.json(&Traffic {
+        default_action,
+        pairs,
+        incomplete,
+        services,
+        via,
+        span,
+    })?;
     Ok(mark_filtered(reply, is_filtered))
 }
 
@@ -111,18 +135,32 @@ fn routed_callers(
     filter: &RowFilter<'_>,
 ) -> Vec<RoutedCaller> {
     let shows = |name: &String| filter.shows(Resource::Service, name);
-    let callers = via.into_iter().filter(|(source, _)| shows(source)).map(|(source, pairs)| {
-        let (mut targets, mut remote_targets) = (Vec::new(), Vec::new());
-        for pair in pairs.into_iter().filter(|pair| shows(&pair.destination)) {
-            let Pair { destination: service, datacenter, .. } = pair;
-            if datacenter.is_empty() {
-                targets.push(service);
-            } else {
-                remote_targets.push(RemoteTarget { service, datacenter });
+    let callers = via
+        .into_iter()
+        .filter(|(source, _)| shows(source))
+        .map(|(source, pairs)| {
+            let (mut targets, mut remote_targets) = (Vec::new(), Vec::new());
+            for pair in pairs.into_iter().filter(|pair| shows(&pair.destination)) {
+                let Pair {
+                    destination: service,
+                    datacenter,
+                    ..
+                } = pair;
+                if datacenter.is_empty() {
+                    targets.push(service);
+                } else {
+                    remote_targets.push(RemoteTarget {
+                        service,
+                        datacenter,
+                    });
+                }
             }
-        }
-        RoutedCaller { source, targets, remote_targets }
-    });
+            RoutedCaller {
+                source,
+                targets,
+                remote_targets,
+            }
+        });
     callers.collect()
 }
 
@@ -138,11 +176,26 @@ async fn reported(
     caller: &Caller,
     service: Option<&str>,
 ) -> Result<Reported, ClusterError> {
-    let selection = service.map_or(PairSelection::All, |name| PairSelection::Service(name.into()));
-    match api.cluster.signal(Signal::Calls(selection), caller.clone()).await {
+    let selection = service.map_or(PairSelection::All, |name| {
+        PairSelection::Service(name.into())
+    });
+    match api
+        .cluster
+        .signal(Signal::Calls(selection), caller.clone())
+        .await
+    {
         Ok(SignalOutcome::Calls(list)) => {
-            let PairList { now_s, since_s, step_s, .. } = *list;
-            let span = Some(HistorySpan { now_s, since_s, step_s });
+            let PairList {
+                now_s,
+                since_s,
+                step_s,
+                ..
+            } = *list;
+            let span = Some(HistorySpan {
+                now_s,
+                since_s,
+                step_s,
+            });
             return Ok(Reported { list: *list, span });
         }
         // A server runs an earlier version.
@@ -154,15 +207,27 @@ async fn reported(
         api.cluster.signal(Signal::Traffic, caller.clone()).await?
     {
         let is_wanted = |name: &str| service.is_none_or(|own| own.eq_ignore_ascii_case(name));
-        let wanted = seen.into_iter().filter(|(to, from, _)| is_wanted(to) || is_wanted(from));
+        let wanted = seen
+            .into_iter()
+            .filter(|(to, from, _)| is_wanted(to) || is_wanted(from));
         list.pairs.extend(wanted.map(of_counts));
     }
     Ok(Reported { list, span: None })
 }
 
 fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls {
-    let Calls { requests, errors, denied, was_allowed } = calls;
-    let minute = CallSummary { requests, errors, denied, ..CallSummary::default() };
+    let Calls {
+        requests,
+        errors,
+        denied,
+        was_allowed,
+    } = calls;
+    let minute = CallSummary {
+        requests,
+        errors,
+        denied,
+        ..CallSummary::default()
+    };
     PairCalls {
         destination,
         source,
@@ -194,14 +259,20 @@ fn services(
             names.insert(&pair.destination);
         }
     }
-    let mut registered: HashMap<String, Registered<'_>> =
-        names.iter().map(|name| (name.to_lowercase(), Registered::default())).collect();
+    let mut registered: HashMap<String, Registered<'_>> = names
+        .iter()
+        .map(|name| (name.to_lowercase(), Registered::default()))
+        .collect();
     for instance in catalog {
         let row = &instance.service;
         if let Some(own) = registered.get_mut(row.service.folded().as_str()) {
             own.instances.push(instance);
         }
-        let served = if is_sidecar(row) { &row.proxy_destination } else { &row.service };
+        let served = if is_sidecar(row) {
+            &row.proxy_destination
+        } else {
+            &row.service
+        };
         if !row.kind.is_empty()
             && let Some(own) = registered.get_mut(served.folded().as_str())
         {
@@ -209,13 +280,19 @@ fn services(
         }
     }
     let health = FoldedHealth::new(catalog);
-    let received = pairs.iter().filter(|(_, evidence)| evidence.calls.is_received);
-    let counted: HashSet<&str> = received.map(|(pair, _)| pair.destination.as_str()).collect();
+    let received = pairs
+        .iter()
+        .filter(|(_, evidence)| evidence.calls.is_received);
+    let counted: HashSet<&str> = received
+        .map(|(pair, _)| pair.destination.as_str())
+        .collect();
     let describe = |name: &str| {
         let Registered { instances, proxies } = registered.get(&name.to_lowercase())?;
         let kind = instances.first()?.service.kind.to_string();
         let mut counts = HealthCounts::default();
-        instances.iter().for_each(|instance| counts.add(health.of(instance)));
+        instances
+            .iter()
+            .for_each(|instance| counts.add(health.of(instance)));
         let reporting = announcements.reporting(proxies, hides_instances);
         let is_counted = match reporting {
             Some(Reporting::Complete) => true,
@@ -224,7 +301,12 @@ fn services(
         };
         Some((
             name.to_owned(),
-            TrafficService { status: counts.overall(), kind, is_counted, reporting },
+            TrafficService {
+                status: counts.overall(),
+                kind,
+                is_counted,
+                reporting,
+            },
         ))
     };
     names.into_iter().filter_map(describe).collect_map()
@@ -235,15 +317,25 @@ fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalo
     for (pair, evidence) in pairs {
         if evidence.calls.failing.is_some() && evidence.calls.may_be_tcp() {
             let destination = ServiceName::from(pair.destination.as_str()).folded();
-            by_destination.entry(destination).or_default().push(evidence);
+            by_destination
+                .entry(destination)
+                .or_default()
+                .push(evidence);
         }
     }
     if by_destination.is_empty() {
         return;
     }
     let mut sidecars = HashMap::<ServiceName, Vec<&ServiceRow>>::new();
-    for row in catalog.iter().map(|instance| &*instance.service).filter(|row| is_sidecar(row)) {
-        sidecars.entry(row.proxy_destination.folded()).or_default().push(row);
+    for row in catalog
+        .iter()
+        .map(|instance| &*instance.service)
+        .filter(|row| is_sidecar(row))
+    {
+        sidecars
+            .entry(row.proxy_destination.folded())
+            .or_default()
+            .push(row);
     }
     for (destination, callers) in by_destination {
         let proxies = sidecars.get(&destination).into_iter().flatten().copied();
@@ -260,15 +352,36 @@ fn judged(
     default: Verdict,
 ) -> Vec<TrafficPair> {
     let mut intentions = IntentionIndex::new(entries);
-    let judge = |(Pair { destination, source, datacenter }, evidence)| {
-        let Evidence { calls, is_declared, is_tcp } = evidence;
-        let call = intention::Call { source: &source, destination: &destination };
+    let judge = |(
+        Pair {
+            destination,
+            source,
+            datacenter,
+        },
+        evidence,
+    )| {
+        let Evidence {
+            calls,
+            is_declared,
+            is_tcp,
+        } = evidence;
+        let call = intention::Call {
+            source: &source,
+            destination: &destination,
+        };
         let intention = intentions.find(call);
         let action = intention.map_or(default, Intention::verdict);
         let failure = calls.failing.and_then(|failing| {
-            let cause = if is_tcp { cause_over_tcp(failing.cause, action)? } else { failing.cause };
+            let cause = if is_tcp {
+                cause_over_tcp(failing.cause, action)?
+            } else {
+                failing.cause
+            };
             let failing_since = GoTime::from_unix_ms(failing.since_ms).to_string();
-            Some(PairFailure { failing_since, cause: cause.text().to_owned() })
+            Some(PairFailure {
+                failing_since,
+                cause: cause.text().to_owned(),
+            })
         });
         TrafficPair {
             source,
@@ -287,7 +400,12 @@ fn judged(
 }
 
 fn history(CallHistory { total, points }: CallHistory) -> PairHistory {
-    let points =
-        points.into_iter().map(|(time_s, calls)| CallPoint { time_s, figures: calls.into() });
-    PairHistory { hour: total.into(), points: points.collect() }
+    let points = points.into_iter().map(|(time_s, calls)| CallPoint {
+        time_s,
+        figures: calls.into(),
+    });
+    PairHistory {
+        hour: total.into(),
+        points: points.collect(),
+    }
 }

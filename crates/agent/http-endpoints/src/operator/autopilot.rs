@@ -59,7 +59,10 @@ pub async fn configure(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
     let settings: wire::AutopilotConfiguration = decode(&body, Unknown::Refuse)
         .map_err(|error| HttpError::bad(format!("Error parsing autopilot config: {error}")))?;
-    let set = AutopilotSet { settings: settings.into(), cas };
+    let set = AutopilotSet {
+        settings: settings.into(),
+        cas,
+    };
     let command = Command::System(SystemCommand::Autopilot(Box::new(set)));
     match api.cluster.propose(command, write).await? {
         Outcome::Flag(is_done) => Ok(Reply::json(&is_done, layout)),
@@ -69,7 +72,11 @@ pub async fn configure(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 fn to_wire(row: AutopilotRow) -> wire::AutopilotConfiguration {
-    let AutopilotRow { settings, create_index, modify_index } = row;
+    let AutopilotRow {
+        settings,
+        create_index,
+        modify_index,
+    } = row;
     wire::AutopilotConfiguration {
         cleanup_dead_servers: settings.cleanup_dead_servers,
         last_contact_threshold: settings.last_contact_threshold.into(),
@@ -125,7 +132,11 @@ pub async fn health(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let servers: Vec<wire::ServerHealth> = members.into_iter().map(server).collect();
     let healthy = servers.iter().all(|server| server.healthy);
-    let answer = wire::ClusterHealth { healthy, failure_tolerance, servers };
+    let answer = wire::ClusterHealth {
+        healthy,
+        failure_tolerance,
+        servers,
+    };
     let mut reply = Reply::json(&answer, api.layout(&call.params));
     if !answer.healthy {
         reply.status = StatusCode::TOO_MANY_REQUESTS;
@@ -142,8 +153,16 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // The leader is the first of the voters.
     members.order_by_key(|member| !member.is_leader);
     let id = |member: &MemberStatus| member.server.node_id.to_string();
-    let voters = members.iter().filter(|member| member.is_voter).map(id).collect();
-    let leader = members.iter().find(|member| member.is_leader).map(id).unwrap_or_default();
+    let voters = members
+        .iter()
+        .filter(|member| member.is_voter)
+        .map(id)
+        .collect();
+    let leader = members
+        .iter()
+        .find(|member| member.is_leader)
+        .map(id)
+        .unwrap_or_default();
     let failure_tolerance = failure_tolerance(&members);
     let reasons = Reasons::new(&api, &members);
     let mut nodes = HashMap::new();
@@ -154,7 +173,9 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (term, now) = (api.cluster.status().term, Timestamp::now());
     let server = |member: &MemberStatus| {
         let node = nodes.get(&id(member)).and_then(Option::as_ref);
-        let meta = node.and_then(|(node, _)| node.meta.as_ref()).map(Into::into);
+        let meta = node
+            .and_then(|(node, _)| node.meta.as_ref())
+            .map(Into::into);
         let status = match (member.is_leader, member.is_voter) {
             (true, _) => "leader",
             (false, true) => "voter",
@@ -176,10 +197,17 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             meta: meta.unwrap_or_default(),
             node_type: "voter".to_owned(),
             reason: reasons.of(member),
-            disk: reasons.disk(member).and_then(DiskHealth::tag).unwrap_or_default().to_owned(),
+            disk: reasons
+                .disk(member)
+                .and_then(DiskHealth::tag)
+                .unwrap_or_default()
+                .to_owned(),
         }
     };
-    let servers = members.iter().map(|member| (id(member), server(member))).collect_map();
+    let servers = members
+        .iter()
+        .map(|member| (id(member), server(member)))
+        .collect_map();
     let answer = wire::AutopilotState {
         healthy: servers.values().all(|server| server.healthy),
         failure_tolerance,
@@ -194,15 +222,23 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// The release of a server; one that the pool does not know has that of this one.
 fn version(api: &Api, member: &MemberStatus) -> String {
     let members = api.membership.agents();
-    let found = members.iter().find(|agent| *agent.name == *member.server.name.as_str());
+    let found = members
+        .iter()
+        .find(|agent| *agent.name == *member.server.name.as_str());
     let build = found.and_then(|agent| agent.tags.get("build"));
-    build.and_then(|build| build.split(':').next()).unwrap_or(CONSUL_VERSION).to_owned()
+    build
+        .and_then(|build| build.split(':').next())
+        .unwrap_or(CONSUL_VERSION)
+        .to_owned()
 }
 
 /// The number of voters that may fail now.
 pub fn failure_tolerance(members: &[MemberStatus]) -> u64 {
     let voters = members.iter().filter(|member| member.is_voter);
-    let healthy = voters.clone().filter(|member| member.stable_ms.is_some()).count();
+    let healthy = voters
+        .clone()
+        .filter(|member| member.stable_ms.is_some())
+        .count();
     healthy.saturating_sub(voters.count() / 2 + 1) as u64
 }
 
@@ -218,7 +254,10 @@ impl Reasons {
     fn new(api: &Api, members: &[MemberStatus]) -> Reasons {
         let id = |member: &Member| member.tags.get("id").unwrap_or_default().to_owned();
         let pool = api.membership.agents();
-        let disks = pool.iter().map(|member| (id(member), DiskHealth::of(member))).collect();
+        let disks = pool
+            .iter()
+            .map(|member| (id(member), DiskHealth::of(member)))
+            .collect();
         let last = members.iter().map(|member| member.last).max().unwrap_or(0);
         Reasons { disks, last }
     }

@@ -25,18 +25,30 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let active =
             active.and_then(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()).pop());
         signing_root = active.map(|root| root.serial);
-        let roots =
-            roots.iter().flat_map(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()));
+        let roots = roots
+            .iter()
+            .flat_map(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()));
         let (usage, is_ca) = ("auto_encrypt", true);
-        used.extend(roots.map(|info| UsedCertificate { usage, is_ca, file: String::new(), info }));
+        used.extend(roots.map(|info| UsedCertificate {
+            usage,
+            is_ca,
+            file: String::new(),
+            info,
+        }));
     }
     let mut others = api.membership.lan.members();
     others.retain(|it| it.status != MemberStatus::Left && *it.name != *api.config.node.name);
     let expiring = others.iter().filter_map(|member| {
-        Some((member.name.to_string(), member.tags.get(CERTIFICATE_END)?.to_owned()))
+        Some((
+            member.name.to_string(),
+            member.tags.get(CERTIFICATE_END)?.to_owned(),
+        ))
     });
     let certificates = used.into_iter().map(shown).collect();
-    let list = Certificates { certificates, expiring_nodes: expiring.collect_map() };
+    let list = Certificates {
+        certificates,
+        expiring_nodes: expiring.collect_map(),
+    };
     let answer = CertificateListing::new(list, signing_root);
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }
@@ -61,7 +73,11 @@ fn shown(used: UsedCertificate) -> Certificate {
 
 pub async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    match api.cluster.call(ServerCall::RotateRoot, call.caller).await? {
+    match api
+        .cluster
+        .call(ServerCall::RotateRoot, call.caller)
+        .await?
+    {
         CallOutcome::Failed(why) => Err(HttpError::internal(why)),
         _ => Ok(Reply::done()),
     }

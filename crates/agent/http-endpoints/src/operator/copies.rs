@@ -20,7 +20,10 @@ const BODY_BYTES_MAX: usize = 512 << 10;
 
 pub async fn differences(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let outcome = api.cluster.call(server_call(CopyCall::Differences), call.caller).await;
+    let outcome = api
+        .cluster
+        .call(server_call(CopyCall::Differences), call.caller)
+        .await;
     reply(outcome, api.layout(&call.params))
 }
 
@@ -31,7 +34,10 @@ pub async fn settle(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
     let settlement: Settlement = serde_json::from_slice(&body)
         .map_err(|error| HttpError::bad(format!("Request decode failed: {error}")))?;
-    let outcome = api.cluster.call(server_call(CopyCall::Settle(settlement)), call.caller).await;
+    let outcome = api
+        .cluster
+        .call(server_call(CopyCall::Settle(settlement)), call.caller)
+        .await;
     reply(outcome, api.layout(&call.params))
 }
 
@@ -59,8 +65,15 @@ pub async fn try_promotion(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
 async fn run_promotion(api: &Api, call: Call, is_dry_run: bool) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let name = call.rest_or("Missing datacenter name")?.to_lowercase();
-    let federation = api.membership.federation.as_ref().ok_or(ClusterError::UnknownRequest)?;
-    let options = PromoteOptions { is_forced: call.params.is_on("force"), is_dry_run };
+    let federation = api
+        .membership
+        .federation
+        .as_ref()
+        .ok_or(ClusterError::UnknownRequest)?;
+    let options = PromoteOptions {
+        is_forced: call.params.is_on("force"),
+        is_dry_run,
+    };
     let report = match promotion::promote(federation, &name, options, call.caller).await {
         Err(PromotionError::Cluster(ClusterError::NoPathToDatacenter)) => {
             return Err(HttpError::bad(format!("there is no datacenter {name:?}")));

@@ -12,10 +12,15 @@ use tribune_http_server::Reply;
 
 /// This agent's datacenter first, and then the nearest.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let federation = api.membership.federation.as_ref().ok_or(ClusterError::UnknownRequest)?;
+    let federation = api
+        .membership
+        .federation
+        .as_ref()
+        .ok_or(ClusterError::UnknownRequest)?;
     let (caller, prefix) = (&call.caller, call.params.get("prefix"));
     let reports = federation.ask_all(|it, _| async move {
-        it.call(ServerCall::Report(prefix.to_owned()), caller.clone()).await
+        it.call(ServerCall::Report(prefix.to_owned()), caller.clone())
+            .await
     });
     let (reports, pool) = (reports.await, federation.datacenters().await);
     let conflicts = federation.name_conflicts().await;
@@ -24,28 +29,37 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let status = |(name, outcome): (String, _)| {
         let found = pool.iter().find(|it| it.is_named(&name));
         let servers = found.iter().flat_map(|it| &it.servers);
-        let conflict = conflicts.iter().find(|it| it.is_about(&name)).map(ToString::to_string);
+        let conflict = conflicts
+            .iter()
+            .find(|it| it.is_about(&name))
+            .map(ToString::to_string);
         let (report, error) = match outcome {
             // The report of one cluster would pass for that of the whole datacenter.
             _ if conflict.is_some() => (None, conflict.as_deref().unwrap_or_default()),
             Ok(CallOutcome::Report(report)) => (Some(report), ""),
             Ok(_) | Err(ClusterError::UnknownRequest) => (None, "it runs an earlier version"),
-            Err(_) if is_cut_off && name != federation.home() => {
-                (None, "unknown: this agent reaches it only through its own servers")
-            }
+            Err(_) if is_cut_off && name != federation.home() => (
+                None,
+                "unknown: this agent reaches it only through its own servers",
+            ),
             Err(_) => (None, NO_SERVER_ANSWERS),
         };
         let other = found.filter(|_| name != federation.home());
         DatacenterStatus {
             servers: servers.clone().count(),
             alive_servers: servers.filter(|server| server.is_alive).count(),
-            round_trip_ms: other.zip(home).and_then(|(other, home)| other.round_trip_ms(home)),
+            round_trip_ms: other
+                .zip(home)
+                .and_then(|(other, home)| other.round_trip_ms(home)),
             error: error.to_owned(),
             report,
             name,
         }
     };
-    Ok(Reply::json(&Vec::from_iter(reports.into_iter().map(status)), api.layout(&call.params)))
+    Ok(Reply::json(
+        &Vec::from_iter(reports.into_iter().map(status)),
+        api.layout(&call.params),
+    ))
 }
 
 pub async fn test(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -55,14 +69,25 @@ pub async fn test(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             "the test starts in {name:?}: name another datacenter"
         )));
     }
-    match api.cluster.call(ServerCall::WhyDatacenter(name), call.caller.clone()).await? {
+    match api
+        .cluster
+        .call(ServerCall::WhyDatacenter(name), call.caller.clone())
+        .await?
+    {
         CallOutcome::Links(tests) => Ok(Reply::json(&tests, api.layout(&call.params))),
         _ => Err(ClusterError::UnknownRequest.into()),
     }
 }
 
 pub async fn remove(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    match api.cluster.call(ServerCall::RemoveDatacenter(name(&api, &call)?), call.caller).await? {
+    match api
+        .cluster
+        .call(
+            ServerCall::RemoveDatacenter(name(&api, &call)?),
+            call.caller,
+        )
+        .await?
+    {
         CallOutcome::Failed(why) => Err(HttpError::bad(why)),
         _ => Ok(Reply::done()),
     }

@@ -34,7 +34,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let shown = gates.as_ref().map(all).unwrap_or_default();
     let mut reply = meta.put(Reply::json(&shown, api.layout(&call.params)));
     if gates.is_none() {
-        reply.headers.insert(UNINITIALIZED, HeaderValue::from_static("true"));
+        reply
+            .headers
+            .insert(UNINITIALIZED, HeaderValue::from_static("true"));
     }
     Ok(reply)
 }
@@ -55,7 +57,10 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let cas = match call.params.get("cas") {
         "" => 0,
         text => parse_u64(text).ok_or_else(|| {
-            HttpError::bad(format!("error parsing cas value: {}", messages::not_a_u64(text)))
+            HttpError::bad(format!(
+                "error parsing cas value: {}",
+                messages::not_a_u64(text)
+            ))
         })?,
     };
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
@@ -75,7 +80,13 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         other => return Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     };
     let gates = gates(&api, &options).await?.1.ok_or_else(uninitialized)?;
-    Ok(Reply::json(&FeatureGateChanged { applied, feature: shown(&name, &gates) }, layout))
+    Ok(Reply::json(
+        &FeatureGateChanged {
+            applied,
+            feature: shown(&name, &gates),
+        },
+        layout,
+    ))
 }
 
 /// The name at the end of the path.
@@ -84,7 +95,9 @@ fn name(call: &Call) -> Result<String, HttpError> {
     if is_known(&name) {
         return Ok(name);
     }
-    Err(HttpError::internal(format!("unknown feature gate {name:?}")))
+    Err(HttpError::internal(format!(
+        "unknown feature gate {name:?}"
+    )))
 }
 
 fn uninitialized() -> HttpError {
@@ -106,7 +119,10 @@ fn shown(name: &str, gates: &FeatureGates) -> FeatureGate {
         Some(GateSource::Bootstrap) => ("bootstrap", "bootstrap"),
         Some(GateSource::Operator) => ("operator", "operator"),
     };
-    let description = GATES.iter().find(|(gate, _)| *gate == name).map(|(_, text)| *text);
+    let description = GATES
+        .iter()
+        .find(|(gate, _)| *gate == name)
+        .map(|(_, text)| *text);
     FeatureGate {
         name: name.to_owned(),
         stage: "experimental".to_owned(),
@@ -119,7 +135,10 @@ fn shown(name: &str, gates: &FeatureGates) -> FeatureGate {
         effective_enabled: is_enabled,
         eligible: true,
         source: source.to_owned(),
-        reason: format!("{reason}-{}", if is_enabled { "enabled" } else { "disabled" }),
+        reason: format!(
+            "{reason}-{}",
+            if is_enabled { "enabled" } else { "disabled" }
+        ),
         policy_index: gates.index.0,
         status_index: gates.index.0,
     }

@@ -43,17 +43,31 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         KeyAction::List => KeyringChange::default(),
         _ => json_body(call.body, BODY_BYTES_FREE).await?,
     };
-    let (relay_factor, is_local_only) =
-        (relay_factor(&call.params)?, local_only(&call.params, action)?);
+    let (relay_factor, is_local_only) = (
+        relay_factor(&call.params)?,
+        local_only(&call.params, action)?,
+    );
     let datacenter = &api.config.node.datacenter;
     let key = decode_base64(change.key.expose()).map_err(|why| {
         let error = |is_wan| format!("{} error: {why}", pool_name(is_wan, datacenter));
         failure(&[true, false].map(error), None)
     })?;
-    let request =
-        KeyringRequest { action, key: Secret::new(key.into()), relay_factor, is_local_only };
-    let all = if is_local_only { Vec::new() } else { datacenters(&api).await? };
-    let others = Vec::from_iter(all.iter().filter(|other| !other.is_named(datacenter)).cloned());
+    let request = KeyringRequest {
+        action,
+        key: Secret::new(key.into()),
+        relay_factor,
+        is_local_only,
+    };
+    let all = if is_local_only {
+        Vec::new()
+    } else {
+        datacenters(&api).await?
+    };
+    let others = Vec::from_iter(
+        all.iter()
+            .filter(|other| !other.is_named(datacenter))
+            .cloned(),
+    );
     let needs_all = matches!(action, KeyAction::Use | KeyAction::Remove) && !others.is_empty();
     if needs_all {
         check_all(&api, &all, &request, &call.caller).await?;
@@ -66,7 +80,9 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let is_partly = action != KeyAction::List && !changed.is_empty();
         return Err(failure(
             &errors,
-            is_partly.then_some(&*partly).or(needs_all.then_some(UNCHANGED)),
+            is_partly
+                .then_some(&*partly)
+                .or(needs_all.then_some(UNCHANGED)),
         ));
     }
     Ok(match action {
@@ -82,7 +98,11 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// The list that a client agent keeps may be old, and a change must not miss a datacenter.
 async fn datacenters(api: &Api) -> Result<Vec<Datacenter>, HttpError> {
-    match api.cluster.call(ServerCall::Datacenters, Caller::Anonymous).await {
+    match api
+        .cluster
+        .call(ServerCall::Datacenters, Caller::Anonymous)
+        .await
+    {
         Ok(CallOutcome::Datacenters(all)) => Ok(all),
         Ok(_) | Err(ClusterError::UnknownRequest) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
@@ -126,18 +146,32 @@ async fn obstacles(
     if datacenter.is_named(&home.config.node.datacenter) {
         return check_leader(home).await.map(|()| Vec::new());
     }
-    let Some(api) = home.in_datacenter(&datacenter.name).await? else { return Ok(Vec::new()) };
+    let Some(api) = home.in_datacenter(&datacenter.name).await? else {
+        return Ok(Vec::new());
+    };
     check_leader(&api).await?;
     // A datacenter that rejects the token keeps its own keys. Its servers still follow in the WAN
     // pool, and prove that pool's key to other datacenters.
-    let list = KeyringRequest { action: KeyAction::List, ..request.clone() };
-    let Some(listed) = ask_remote(&api, &list, caller).await else { return Ok(Vec::new()) };
+    let list = KeyringRequest {
+        action: KeyAction::List,
+        ..request.clone()
+    };
+    let Some(listed) = ask_remote(&api, &list, caller).await else {
+        return Ok(Vec::new());
+    };
     let obstacles = listed.obstacles(request.action, request.key.expose());
     if obstacles.is_empty() || listed.report.is_err() {
         return Ok(obstacles);
     }
-    let rights = api.cluster.rights(caller.clone(), Consistency::Stale).await?;
-    Ok(if rights.allows(Resource::Keyring.write("")) { obstacles } else { Vec::new() })
+    let rights = api
+        .cluster
+        .rights(caller.clone(), Consistency::Stale)
+        .await?;
+    Ok(if rights.allows(Resource::Keyring.write("")) {
+        obstacles
+    } else {
+        Vec::new()
+    })
 }
 
 /// An error for each server that runs, but has failed in the WAN pool. It could never return to it.
@@ -159,12 +193,18 @@ async fn cut_off_servers(home: &Api, datacenter: &Datacenter) -> Result<Vec<Stri
     });
     let why = "runs, but does not answer in the WAN pool: check its port serf_wan";
     let name = &datacenter.name;
-    Ok(running.map(|server| format!("WAN error: {}.{name} {why}", server.node)).collect())
+    Ok(running
+        .map(|server| format!("WAN error: {}.{name} {why}", server.node))
+        .collect())
 }
 
 /// Without a leader, most servers are down. They would miss the change, and never have one again.
 async fn check_leader(api: &Api) -> Result<(), HttpError> {
-    let error = match api.cluster.call(ServerCall::Report(String::new()), Caller::Anonymous).await {
+    let error = match api
+        .cluster
+        .call(ServerCall::Report(String::new()), Caller::Anonymous)
+        .await
+    {
         Ok(CallOutcome::Report(report)) if !report.has_leader => ClusterError::NoLeader,
         Ok(_) | Err(ClusterError::UnknownRequest) => return Ok(()),
         Err(error) => error,
@@ -179,14 +219,27 @@ async fn carry_out(
     request: &KeyringRequest,
     caller: &Caller,
 ) -> Result<Vec<PoolOutcome>, HttpError> {
-    let outcome = |datacenter: &str, report| PoolOutcome { datacenter: datacenter.into(), report };
-    let home = api.cluster.call(ServerCall::Keyring(request.clone()), caller.clone()).await?;
+    let outcome = |datacenter: &str, report| PoolOutcome {
+        datacenter: datacenter.into(),
+        report,
+    };
+    let home = api
+        .cluster
+        .call(ServerCall::Keyring(request.clone()), caller.clone())
+        .await?;
     let mut outcomes: Vec<PoolOutcome> = match home {
         CallOutcome::Keyring(reports) if !reports.is_empty() => {
             let datacenter = &api.config.node.datacenter;
-            reports.into_iter().map(|report| outcome(datacenter, Ok(report))).collect()
+            reports
+                .into_iter()
+                .map(|report| outcome(datacenter, Ok(report)))
+                .collect()
         }
-        _ => return Err(HttpError::internal("gossip is disabled: ports.serf_lan is -1")),
+        _ => {
+            return Err(HttpError::internal(
+                "gossip is disabled: ports.serf_lan is -1",
+            ));
+        }
     };
     let has_failed = outcomes.iter().any(|outcome| !outcome.errors().is_empty());
     if has_failed && matches!(request.action, KeyAction::Use | KeyAction::Remove) {
@@ -206,7 +259,10 @@ async fn carry_out(
 /// repeats the call in that datacenter.
 async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Option<PoolOutcome> {
     let datacenter = api.config.node.datacenter.clone();
-    let call = ServerCall::Keyring(KeyringRequest { is_local_only: true, ..request.clone() });
+    let call = ServerCall::Keyring(KeyringRequest {
+        is_local_only: true,
+        ..request.clone()
+    });
     let report = match api.cluster.call(call, caller.clone()).await {
         Ok(CallOutcome::Keyring(mut reports)) => Ok(reports.pop()?),
         Ok(_) => return None,
@@ -219,24 +275,36 @@ async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Opt
         }
         Err(error) => api.explain(Err(error.into())).await,
     };
-    Some(PoolOutcome { datacenter, report: report.map_err(|why| why.text.to_string()) })
+    Some(PoolOutcome {
+        datacenter,
+        report: report.map_err(|why| why.text.to_string()),
+    })
 }
 
 fn relay_factor(params: &Params) -> Result<u8, HttpError> {
     let text = params.get("relay-factor");
-    let number: i64 = if text.is_empty() { "0" } else { text }.parse().map_err(|_| {
-        HttpError::bad(format!(
-            "Error parsing relay factor: strconv.Atoi: parsing {text:?}: invalid syntax"
-        ))
-    })?;
-    u8::try_from(number).ok().filter(|factor| *factor <= RELAY_FACTOR_MAX).ok_or_else(|| {
-        HttpError::bad("Invalid relay-factor: Relay factor must be in range: [0, 5]")
-    })
+    let number: i64 = if text.is_empty() { "0" } else { text }
+        .parse()
+        .map_err(|_| {
+            HttpError::bad(format!(
+                "Error parsing relay factor: strconv.Atoi: parsing {text:?}: invalid syntax"
+            ))
+        })?;
+    u8::try_from(number)
+        .ok()
+        .filter(|factor| *factor <= RELAY_FACTOR_MAX)
+        .ok_or_else(|| {
+            HttpError::bad("Invalid relay-factor: Relay factor must be in range: [0, 5]")
+        })
 }
 
 fn local_only(params: &Params, action: KeyAction) -> Result<bool, HttpError> {
     let text = params.get("local-only");
-    match if text.is_empty() { Some(false) } else { parse_bool(text) } {
+    match if text.is_empty() {
+        Some(false)
+    } else {
+        parse_bool(text)
+    } {
         None => Err(HttpError::bad(format!(
             "Error parsing local-only: strconv.ParseBool: parsing {text:?}: invalid syntax"
         ))),
@@ -248,14 +316,23 @@ fn local_only(params: &Params, action: KeyAction) -> Result<bool, HttpError> {
 }
 
 fn failure(errors: &[String], conclusion: Option<&str>) -> HttpError {
-    let end = conclusion.map(|text| format!("\n{text}")).unwrap_or_default();
+    let end = conclusion
+        .map(|text| format!("\n{text}"))
+        .unwrap_or_default();
     let list = errors.join("\n\t* ");
-    HttpError::internal(format!("{} errors occurred:\n\t* {list}{end}", errors.len()))
+    HttpError::internal(format!(
+        "{} errors occurred:\n\t* {list}{end}",
+        errors.len()
+    ))
 }
 
 fn listed(report: &PoolReport, datacenter: &str) -> PoolKeyring {
     let counts = |count: fn(&(usize, usize)) -> usize| -> BTreeMap<_, _> {
-        let keys = report.keys.expose().iter().map(|(key, counts)| (key.clone(), count(counts)));
+        let keys = report
+            .keys
+            .expose()
+            .iter()
+            .map(|(key, counts)| (key.clone(), count(counts)));
         keys.filter(|(_, count)| *count > 0).collect_map()
     };
     PoolKeyring {

@@ -32,7 +32,13 @@ const RAFT_PROTOCOL: &str = "3";
 pub async fn raft_configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let members = members(&api, &call, call.params.has("stale")).await?;
-    let server = |MemberStatus { server, is_voter, is_leader, last, .. }| wire::RaftServer {
+    let server = |MemberStatus {
+                      server,
+                      is_voter,
+                      is_leader,
+                      last,
+                      ..
+                  }| wire::RaftServer {
         id: server.node_id.to_string(),
         node: server.name.to_string(),
         address: server.address,
@@ -54,20 +60,30 @@ pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
         "" => None,
         id => {
             let system = lookup::system(&api).await?;
-            let server = system.servers.iter().find(|row| row.node_id.to_string() == id);
+            let server = system
+                .servers
+                .iter()
+                .find(|row| row.node_id.to_string() == id);
             let raft_id = server.map(|row| row.raft_id);
             Some(raft_id.ok_or_else(|| HttpError::internal(messages::no_address_of_server(id)))?)
         }
     };
     let term = api.cluster.status().term;
-    match api.cluster.signal(Signal::TransferLeadership { term, to }, call.caller.clone()).await {
+    match api
+        .cluster
+        .signal(Signal::TransferLeadership { term, to }, call.caller.clone())
+        .await
+    {
         Ok(SignalOutcome::NotFound) => Err(HttpError::internal(messages::NO_PEER)),
         // The request waited for the next leader.
         Err(ClusterError::LeadershipLost) => Err(HttpError::internal(
             "the other server did not take over in time: check its health, or choose another one",
         )),
         Err(error) => Err(error.into()),
-        Ok(_) => Ok(Reply::json(&wire::TransferLeader { success: true }, api.layout(&call.params))),
+        Ok(_) => Ok(Reply::json(
+            &wire::TransferLeader { success: true },
+            api.layout(&call.params),
+        )),
     }
 }
 
@@ -141,8 +157,13 @@ pub async fn election(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// The members by name.
 async fn members(api: &Api, call: &Call, is_stale: bool) -> Result<Vec<MemberStatus>, HttpError> {
-    let outcome = api.cluster.signal(Signal::Members { is_stale }, call.caller.clone()).await?;
-    let SignalOutcome::Members(mut members) = outcome else { return Ok(Vec::new()) };
+    let outcome = api
+        .cluster
+        .signal(Signal::Members { is_stale }, call.caller.clone())
+        .await?;
+    let SignalOutcome::Members(mut members) = outcome else {
+        return Ok(Vec::new());
+    };
     members.order_by(|one, other| one.server.name.cmp(&other.server.name));
     Ok(members)
 }

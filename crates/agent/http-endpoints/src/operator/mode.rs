@@ -16,7 +16,10 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let outcome = api.cluster.call(ServerCall::Mode(None), call.caller).await?;
+    let outcome = api
+        .cluster
+        .call(ServerCall::Mode(None), call.caller)
+        .await?;
     Ok(Reply::json(&report(outcome)?, api.layout(&call.params)))
 }
 
@@ -36,7 +39,10 @@ pub async fn change(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// The addresses of Consul's agents that are connected here, and have had a call answered.
 pub async fn served_agents(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    Ok(Reply::json(&api.membership.lan.served.addresses(), api.layout(&call.params)))
+    Ok(Reply::json(
+        &api.membership.lan.served.addresses(),
+        api.layout(&call.params),
+    ))
 }
 
 fn report(outcome: CallOutcome) -> Result<ModeReport, HttpError> {

@@ -39,7 +39,10 @@ pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let parts = parts.inspect_err(|error| {
         tracing::warn!(%error, "a snapshot for a client is incomplete: save it again");
     });
-    Ok(meta.put(Reply::download(HeaderValue::from_static("application/x-gzip"), parts)))
+    Ok(meta.put(Reply::download(
+        HeaderValue::from_static("application/x-gzip"),
+        parts,
+    )))
 }
 
 /// Source: transcripts/status/basic.txt.
@@ -54,7 +57,11 @@ pub async fn restore_keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
 }
 
 fn prefix(call: &Call) -> Result<Key, HttpError> {
-    let prefix = call.params.find("prefix").filter(|text| !text.is_empty()).map(Key::from);
+    let prefix = call
+        .params
+        .find("prefix")
+        .filter(|text| !text.is_empty())
+        .map(Key::from);
     prefix.ok_or(HttpError::bad("the parameter prefix is missing"))
 }
 
@@ -71,7 +78,9 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         (None, true) => RestoreScope::Keys(prefix(&call)?),
         (Some("acl"), false) => RestoreScope::Acl(Index(0)),
         _ => {
-            return Err(HttpError::bad("`only` must be acl, and cannot be combined with `prefix`"));
+            return Err(HttpError::bad(
+                "`only` must be acl, and cannot be combined with `prefix`",
+            ));
         }
     };
     let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await??;
@@ -85,10 +94,15 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     }
     let warning = origin_warning(&api, &checked.report).await;
-    let mut report = checked.dry_run(&*api.cluster, &api.security.access, &call.caller).await?;
+    let mut report = checked
+        .dry_run(&*api.cluster, &api.security.access, &call.caller)
+        .await?;
     report.held = held;
     let reply = Reply::json(&report, api.layout(&call.params));
-    Ok(warning.as_deref().into_iter().fold(reply, access::with_warning))
+    Ok(warning
+        .as_deref()
+        .into_iter()
+        .fold(reply, access::with_warning))
 }
 
 /// The backup of a datacenter that still runs was more likely meant for that one.
@@ -111,19 +125,32 @@ async fn read_archive(
     scope: RestoreScope,
 ) -> Result<io::Result<(CheckedArchive, OwnedSemaphorePermit)>, HttpError> {
     let busy = |_| HttpError::busy("other restores are in progress: try again later");
-    let permit = api.budgets.restores.clone().try_acquire_owned().map_err(busy)?;
+    let permit = api
+        .budgets
+        .restores
+        .clone()
+        .try_acquire_owned()
+        .map_err(busy)?;
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
     let folder = data_dir.unwrap_or_else(std::env::temp_dir);
     let mut body = SyncIoBridge::new(StreamReader::new(body.into_parts()));
     let datacenter = api.config.node.datacenter.clone();
-    let read = move || Ok((CheckedArchive::read(&mut body, scope, &folder, &datacenter)?, permit));
+    let read = move || {
+        Ok((
+            CheckedArchive::read(&mut body, scope, &folder, &datacenter)?,
+            permit,
+        ))
+    };
     Ok(spawn_blocking(read).await.map_err(io::Error::from)?)
 }
 
 async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     // The rate limits of one client must not break a restore off.
-    let mut write = Write { client: None, ..options::write_of_keys(&call, &api.config)? };
+    let mut write = Write {
+        client: None,
+        ..options::write_of_keys(&call, &api.config)?
+    };
     let (replaced, shown_prefix) = match &scope {
         RestoreScope::Keys(prefix) => (Some(prefix.clone()), Some(prefix.to_string())),
         RestoreScope::All(_) => (Some(Key::from("")), None),
@@ -134,7 +161,9 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     let needs_standby = call.params.is_on("standby");
     let read = read_archive(&api, call.body, scope).await?;
     let (mut checked, _permit) = read.map_err(|why| archive_error(why, needs_standby))?;
-    checked.continue_above(Index(above)).map_err(|why| HttpError::bad(why.to_string()))?;
+    checked
+        .continue_above(Index(above))
+        .map_err(|why| HttpError::bad(why.to_string()))?;
     checked.needs_standby = needs_standby;
     let mut warning = origin_warning(&api, &checked.report).await;
     if let Some(warning) = &warning {
@@ -148,7 +177,9 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         Some(prefix) => Some(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await),
         None => None,
     };
-    let report = checked.restore(&*api.cluster, &api.security.access, &write, saves).await;
+    let report = checked
+        .restore(&*api.cluster, &api.security.access, &write, saves)
+        .await;
     if let Some(keys) = keys {
         keys.name(&api).await;
     }
@@ -157,7 +188,10 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         report.held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
     }
     if shown_prefix.is_none() && api.membership.is_remote {
-        let announce = ServerCall::SendEvent { name: resync::EVENT.into(), payload: Vec::new() };
+        let announce = ServerCall::SendEvent {
+            name: resync::EVENT.into(),
+            payload: Vec::new(),
+        };
         // Without the event, the agents there register their services at their next full sync.
         let _ = api.cluster.call(announce, call.caller.clone()).await;
     } else if shown_prefix.is_none() {
@@ -166,7 +200,11 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     let client = call.transfer.client;
     tracing::info!(%client, index = report.index, prefix = shown_prefix, "restored a snapshot");
     for (what, left) in &report.left_out {
-        tracing::warn!(count = left.count, "{what} of the snapshot are left out: {}", left.reason);
+        tracing::warn!(
+            count = left.count,
+            "{what} of the snapshot are left out: {}",
+            left.reason
+        );
     }
     if report.is_in_standby {
         tracing::warn!(%client, "a snapshot was restored, but {STANDBY_WARNING}");
@@ -174,9 +212,15 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         warning = Some(earlier + STANDBY_WARNING);
     }
     let wants_report = call.params.is_on("report");
-    let reply =
-        if wants_report { Reply::json(&report, api.layout(&call.params)) } else { Reply::done() };
-    Ok(warning.as_deref().into_iter().fold(reply, access::with_warning))
+    let reply = if wants_report {
+        Reply::json(&report, api.layout(&call.params))
+    } else {
+        Reply::done()
+    };
+    Ok(warning
+        .as_deref()
+        .into_iter()
+        .fold(reply, access::with_warning))
 }
 
 /// Consul has status 500 for every failed restore. A move repeats a restore after that status, so
@@ -200,10 +244,18 @@ fn restore_error(why: &RestoreError, is_move: bool) -> HttpError {
 
 /// `null` without scheduled backups.
 pub async fn schedule(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let found = api.read(query::backup_schedule(), &Options::parse(&call, &api.config)?).await?;
+    let found = api
+        .read(
+            query::backup_schedule(),
+            &Options::parse(&call, &api.config)?,
+        )
+        .await?;
     let status = found.as_deref().map(|schedule| {
         let (node, name) = schedule.last.clone().unwrap_or_default();
-        let seconds = schedule.last.as_ref().map(|_| (schedule.since_ms / 1000).cast_signed());
+        let seconds = schedule
+            .last
+            .as_ref()
+            .map(|_| (schedule.since_ms / 1000).cast_signed());
         let interval = std::time::Duration::from_millis(schedule.interval_ms);
         BackupStatus {
             interval: GoDuration::from(interval).to_string(),

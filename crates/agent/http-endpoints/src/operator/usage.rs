@@ -32,11 +32,19 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let nodes = api.read(lookup::census(&api), &options).await?;
     let services = nodes.iter().flat_map(|node| &node.services);
-    let usage = wire::CatalogUsage { nodes: nodes.len(), ..count(services.map(|row| &**row)) };
+    let usage = wire::CatalogUsage {
+        nodes: nodes.len(),
+        ..count(services.map(|row| &**row))
+    };
     let effective = Some(options.read.consistency);
-    let meta = Meta { effective, ..api.meta(nodes.shared(), &options) };
+    let meta = Meta {
+        effective,
+        ..api.meta(nodes.shared(), &options)
+    };
     let answer = wire::Usage {
-        usage: [(api.config.node.datacenter.clone(), usage)].into_iter().collect_map(),
+        usage: [(api.config.node.datacenter.clone(), usage)]
+            .into_iter()
+            .collect_map(),
         meta: QueryMeta {
             index: meta.index,
             last_contact: meta.last_contact_ms,
@@ -64,7 +72,9 @@ pub fn count<'a>(services: impl IntoIterator<Item = &'a ServiceRow>) -> wire::Ca
         usage.billable_service_instances += usize::from(is_billable);
     }
     usage.services = names.len();
-    usage.connect_service_instances =
-        by_kind.into_iter().map(|(kind, number)| (kind.to_owned(), number)).collect_map();
+    usage.connect_service_instances = by_kind
+        .into_iter()
+        .map(|(kind, number)| (kind.to_owned(), number))
+        .collect_map();
     usage
 }

@@ -45,12 +45,16 @@ pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let query: PreparedQuery = json_body(call.body, DEFINITION_BYTES_MAX).await?;
     call.notes.name("query", &query.name);
     let row = PreparedRow::from(PreparedQuery { id, ..query });
-    propose(&api, PreparedCommand::Update(row.into()), write).await.map(|()| Reply::done())
+    propose(&api, PreparedCommand::Update(row.into()), write)
+        .await
+        .map(|()| Reply::done())
 }
 
 pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
-    propose(&api, PreparedCommand::Delete(call.rest_text()), write).await.map(|()| Reply::done())
+    propose(&api, PreparedCommand::Delete(call.rest_text()), write)
+        .await
+        .map(|()| Reply::done())
 }
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -59,9 +63,15 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .read(query::prepared(PreparedRead::List), &options)
         .await
         .map_err(HttpError::with_meta)?;
-    let meta =
-        Meta { effective: Some(options.read.consistency), ..api.meta(rows.shared(), &options) };
-    let queries = rows.as_ref().map_err(refused)?.iter().map(|row| ((), row.query()));
+    let meta = Meta {
+        effective: Some(options.read.consistency),
+        ..api.meta(rows.shared(), &options)
+    };
+    let queries = rows
+        .as_ref()
+        .map_err(refused)?
+        .iter()
+        .map(|row| ((), row.query()));
     Ok(meta.put(AnswerMemory::new(&api, &call).list(queries)?))
 }
 
@@ -81,7 +91,13 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (mut queries, meta) =
         definitions(&api, PreparedRead::Resolve(name.to_owned()), &options).await?;
     let (query, meta) = (queries.pop().unwrap_or_default(), Meta { index: 1, ..meta });
-    Ok(meta.put(Reply::json(&QueryExplanation { query, meta: in_body(&meta) }, layout)))
+    Ok(meta.put(Reply::json(
+        &QueryExplanation {
+            query,
+            meta: in_body(&meta),
+        },
+        layout,
+    )))
 }
 
 async fn execute(
@@ -99,22 +115,42 @@ async fn execute(
         name: name.to_owned(),
         near: call.params.get("near").to_owned(),
         agent: node.name.as_str().into(),
-        agent_datacenter: federation.map_or(&*node.datacenter, |it| it.home()).to_owned(),
+        agent_datacenter: federation
+            .map_or(&*node.datacenter, |it| it.home())
+            .to_owned(),
         uses_wan_addresses: node.uses_wan_addresses,
         client: Some(client(call)),
         limit: limit(call)?,
         connect,
     };
     options::own_datacenter(&call.params, &api.config).map_err(HttpError::with_meta)?;
-    let consistency = if options.cached { Consistency::Stale } else { options.read.consistency };
+    let consistency = if options.cached {
+        Consistency::Stale
+    } else {
+        options.read.consistency
+    };
     // Consul ignores `index` here, and its clients expect a response at once.
     let (found, index) = if call.params.is_on("watch") {
-        watch::next(api, &request, &Read { consistency, ..options.read.clone() }).await?
+        watch::next(
+            api,
+            &request,
+            &Read {
+                consistency,
+                ..options.read.clone()
+            },
+        )
+        .await?
     } else {
-        (run(api, request, consistency, call.caller.clone()).await?, 1)
+        (
+            run(api, request, consistency, call.caller.clone()).await?,
+            1,
+        )
     };
     let meta = meta_of(&found, index, consistency);
-    let (layout, bytes) = (api.layout(&call.params), found.instances.len() * INSTANCE_BYTES);
+    let (layout, bytes) = (
+        api.layout(&call.params),
+        found.instances.len() * INSTANCE_BYTES,
+    );
     let encode = async move {
         let result = QueryResult {
             nodes: found.instances.iter().map(health).collect(),
@@ -128,12 +164,19 @@ async fn execute(
         Ok(meta.put(Reply::json(&result, layout)))
     };
     let reply = api.make_answer(&call.transfer, bytes, encode).await?;
-    Ok(if options.cached { reply.with(CACHE, HeaderValue::from_static("MISS")) } else { reply })
+    Ok(if options.cached {
+        reply.with(CACHE, HeaderValue::from_static("MISS"))
+    } else {
+        reply
+    })
 }
 
 /// The address only decides the order of instances, so any caller may name one.
 fn client(call: &Call) -> IpAddr {
-    let header = call.headers.get("x-forwarded-for").and_then(|value| value.to_str().ok());
+    let header = call
+        .headers
+        .get("x-forwarded-for")
+        .and_then(|value| value.to_str().ok());
     let first = header.and_then(|list| list.split(',').next()?.trim().parse().ok());
     first.unwrap_or(call.transfer.client).to_canonical()
 }
@@ -141,13 +184,14 @@ fn client(call: &Call) -> IpAddr {
 fn limit(call: &Call) -> Result<usize, HttpError> {
     match call.params.get("limit") {
         "" => Ok(0),
-        text => {
-            text.parse::<i64>().map(|limit| usize::try_from(limit).unwrap_or(0)).map_err(|_| {
+        text => text
+            .parse::<i64>()
+            .map(|limit| usize::try_from(limit).unwrap_or(0))
+            .map_err(|_| {
                 HttpError::internal(format!(
                     "Bad limit: strconv.Atoi: parsing {text:?}: invalid syntax"
                 ))
-            })
-        }
+            }),
     }
 }
 

@@ -47,7 +47,10 @@ pub(super) async fn next(
         }
         let changed =
             async { tokio::join!(change(api, &dependencies, read), sleep(UNCHANGED_PAUSE)) };
-        let changed = api.lifecycle.ending.run_until_cancelled(timeout_at(until, changed));
+        let changed = api
+            .lifecycle
+            .ending
+            .run_until_cancelled(timeout_at(until, changed));
         if !matches!(changed.await, Some(Ok(_))) {
             return Ok((found, index));
         }
@@ -58,10 +61,28 @@ pub(super) async fn next(
 /// index moves all the same.
 async fn change(api: &Api, dependencies: &Dependencies, read: &Read) {
     let wait = |datacenter: String, query: Query, index: Option<Index>| async move {
-        let wait = index.map(|index| Wait { index: index.max(Index(1)), max: QUIET_TIME_MAX });
+        let wait = index.map(|index| Wait {
+            index: index.max(Index(1)),
+            max: QUIET_TIME_MAX,
+        });
         let answer = || async {
-            let cluster = api.membership.federation.as_ref()?.cluster(&datacenter).await.ok()?;
-            let ask = |caller| cluster.ask(query.clone(), Read { wait, caller, ..read.clone() });
+            let cluster = api
+                .membership
+                .federation
+                .as_ref()?
+                .cluster(&datacenter)
+                .await
+                .ok()?;
+            let ask = |caller| {
+                cluster.ask(
+                    query.clone(),
+                    Read {
+                        wait,
+                        caller,
+                        ..read.clone()
+                    },
+                )
+            };
             or_anonymous(&read.caller, ask).await.ok().map(drop)
         };
         if wait.is_some() && answer().await.is_some() {
@@ -72,12 +93,18 @@ async fn change(api: &Api, dependencies: &Dependencies, read: &Read) {
             sleep(RETRY_PAUSE).await;
         }
     };
-    let (home, definitions) =
-        (api.config.node.datacenter.clone(), Query::Prepared(PreparedRead::List));
+    let (home, definitions) = (
+        api.config.node.datacenter.clone(),
+        Query::Prepared(PreparedRead::List),
+    );
     let mut waits = vec![wait(home, definitions, Some(dependencies.definitions)).boxed()];
     for (target, index) in &dependencies.targets {
         let (service, connect) = (target.service.as_str().into(), dependencies.connect);
-        let wanted = query::statuses(ServiceRead { service, connect, ..ServiceRead::default() });
+        let wanted = query::statuses(ServiceRead {
+            service,
+            connect,
+            ..ServiceRead::default()
+        });
         waits.push(wait(target.datacenter.clone(), wanted.query.into(), *index).boxed());
     }
     select_all(waits).await;
@@ -90,7 +117,10 @@ fn hash(found: &Execution) -> u64 {
     for instance in &found.instances {
         (&found.datacenter, &instance.node.node, &instance.service.id).hash(&mut hasher);
         (instance.node.modify_index, instance.service.modify_index).hash(&mut hasher);
-        instance.checks.iter().for_each(|check| (&check.id, &check.status).hash(&mut hasher));
+        instance
+            .checks
+            .iter()
+            .for_each(|check| (&check.id, &check.status).hash(&mut hasher));
     }
     (hasher.finish() >> 11).max(2)
 }

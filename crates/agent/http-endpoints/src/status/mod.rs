@@ -20,15 +20,25 @@ pub async fn leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn peers(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    Ok(Reply::json(&api.cluster.status().peers, api.layout(&call.params)))
+    Ok(Reply::json(
+        &api.cluster.status().peers,
+        api.layout(&call.params),
+    ))
 }
 
 /// Consul has no such route.
 pub async fn connection(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let server = api.cluster.current_server().map(|it| it.to_string()).unwrap_or_default();
+    let server = api
+        .cluster
+        .current_server()
+        .map(|it| it.to_string())
+        .unwrap_or_default();
     let leader = api.cluster.status().leader.unwrap_or_default();
-    Ok(Reply::json(&Connection { server, leader }, api.layout(&call.params)))
+    Ok(Reply::json(
+        &Connection { server, leader },
+        api.layout(&call.params),
+    ))
 }
 
 /// For readiness probes, which read only the status. A server is ready once the leader counts it as
@@ -49,8 +59,16 @@ pub async fn ready(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 async fn is_healthy_voter(api: &Api) -> bool {
-    let outcome = api.cluster.signal(Signal::Members { is_stale: false }, Caller::Server).await;
-    let Ok(SignalOutcome::Members(members)) = outcome else { return false };
+    let outcome = api
+        .cluster
+        .signal(Signal::Members { is_stale: false }, Caller::Server)
+        .await;
+    let Ok(SignalOutcome::Members(members)) = outcome else {
+        return false;
+    };
     let is_own = |it: &&MemberStatus| it.server.name.as_str() == api.config.node.name;
-    members.iter().filter(is_own).any(|it| it.is_voter && it.stable_ms.is_some())
+    members
+        .iter()
+        .filter(is_own)
+        .any(|it| it.is_voter && it.stable_ms.is_some())
 }

@@ -35,8 +35,14 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         request.await
     } else {
         let is_cut_off = !audience.is_remote && api.cluster.current_server().is_none();
-        let wait = if is_cut_off { CONNECTION_WAIT_MAX } else { SERVER_WAIT_MAX };
-        timeout(wait, request).await.unwrap_or(Err(ClusterError::NoLeader))
+        let wait = if is_cut_off {
+            CONNECTION_WAIT_MAX
+        } else {
+            SERVER_WAIT_MAX
+        };
+        timeout(wait, request)
+            .await
+            .unwrap_or(Err(ClusterError::NoLeader))
     };
     let datacenter = &api.config.node.datacenter;
     let diagnosis = match outcome {
@@ -51,7 +57,11 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
                 true => FailingRows::default(),
                 false => failing_rows(&api, &call.caller).await?,
             };
-            of_old_servers(datacenter, &rows, audience.is_remote.then_some(datacenter.as_str()))
+            of_old_servers(
+                datacenter,
+                &rows,
+                audience.is_remote.then_some(datacenter.as_str()),
+            )
         }
         Err(error) if is_own_server => return Err(error.into()),
         Err(error) => without_answer(&api, audience, error).await?,
@@ -79,7 +89,9 @@ async fn ask_server(
 
 /// An answer that this version cannot read stays as it is.
 fn before_first_election(outcome: CallOutcome) -> CallOutcome {
-    let CallOutcome::Diagnosis(json) = &outcome else { return outcome };
+    let CallOutcome::Diagnosis(json) = &outcome else {
+        return outcome;
+    };
     let diagnosis = serde_json::from_slice(json).map(Diagnosis::before_first_election);
     let json = diagnosis.and_then(|diagnosis| serde_json::to_vec(&diagnosis));
     json.map_or(outcome, |json| CallOutcome::Diagnosis(json.into()))
@@ -100,13 +112,19 @@ async fn without_answer(
         return Ok(of_silent_datacenter(datacenter, last_heard_ms(api)));
     }
     let cause = api.membership.lan.why_only_consul();
-    let cause = if cause.is_some() { cause } else { api.cluster.why_no_leader().await };
+    let cause = if cause.is_some() {
+        cause
+    } else {
+        api.cluster.why_no_leader().await
+    };
     let cause = cause.as_deref().unwrap_or("no server answers in time");
     Ok(without_servers(datacenter, cause, last_heard_ms(api)))
 }
 
 fn last_heard_ms(api: &Api) -> Option<u64> {
-    api.cluster.server_silence().map(|silence| wall_ms().saturating_sub(whole_ms(silence)))
+    api.cluster
+        .server_silence()
+        .map(|silence| wall_ms().saturating_sub(whole_ms(silence)))
 }
 
 /// The lists of an older server.
@@ -135,12 +153,23 @@ async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, Cluster
 }
 
 fn audience(api: &Api) -> Audience {
-    let blocks =
-        |paths: &[&str]| paths.iter().any(|path| access::refuse_blocked(api, path).is_err());
-    let home = api.membership.federation.as_ref().map(|federation| federation.home());
+    let blocks = |paths: &[&str]| {
+        paths
+            .iter()
+            .any(|path| access::refuse_blocked(api, path).is_err())
+    };
+    let home = api
+        .membership
+        .federation
+        .as_ref()
+        .map(|federation| federation.home());
     Audience {
         is_remote: home.is_some_and(|home| home != api.config.node.datacenter),
-        blocks_catalog: blocks(&["/v1/health/service/", "/v1/health/state/", "/v1/catalog/nodes"]),
+        blocks_catalog: blocks(&[
+            "/v1/health/service/",
+            "/v1/health/state/",
+            "/v1/catalog/nodes",
+        ]),
         blocks_calls: blocks(&["/v1/connect/traffic"]),
         blocks_keys: blocks(&["/v1/kv/"]),
         blocks_operator: blocks(&["/v1/operator/autopilot/state"]),

@@ -19,8 +19,14 @@ const NAMES: [&str; 3] = ["a", "ab", "b"];
 
 /// An API whose callers may manage access control.
 fn api(allows_by_default: bool) -> Arc<Api> {
-    let policy = NamedRules { name: "p".into(), rules: [Resource::Acl.write("").rule()].into() };
-    let rules = TokenRules { policies: vec![policy], ..TokenRules::none(allows_by_default) };
+    let policy = NamedRules {
+        name: "p".into(),
+        rules: [Resource::Acl.write("").rule()].into(),
+    };
+    let rules = TokenRules {
+        policies: vec![policy],
+        ..TokenRules::none(allows_by_default)
+    };
     let mut cluster = MemoryCluster::new();
     cluster.rights = Resolver::default().compile(&Caller::Anonymous, rules);
     let config = config("acl { enabled = true }");
@@ -36,7 +42,12 @@ async fn answer(api: &Arc<Api>, request: &str, body: &str) -> String {
 /// Creates tokens with each kind of grant, and returns their accessors in the order of lists.
 async fn create_tokens(api: &Arc<Api>) -> BTreeSet<String> {
     let rules = r#"service "ab" { policy = "deny" } node_prefix "a" { policy = "write" }"#;
-    answer(api, "PUT /v1/acl/policy", &json!({"Name": "p", "Rules": rules}).to_string()).await;
+    answer(
+        api,
+        "PUT /v1/acl/policy",
+        &json!({"Name": "p", "Rules": rules}).to_string(),
+    )
+    .await;
     let role = json!({"Name": "r", "ServiceIdentities": [{"ServiceName": "b"}]});
     answer(api, "PUT /v1/acl/role", &role.to_string()).await;
 
@@ -68,7 +79,11 @@ async fn create_tokens(api: &Arc<Api>) -> BTreeSet<String> {
     let mut accessors = BTreeSet::new();
     for token in tokens {
         let created = answer(api, "PUT /v1/acl/token", &token.to_string()).await;
-        accessors.insert(serde_json::from_str::<wire::Token>(&created).unwrap().accessor_id);
+        accessors.insert(
+            serde_json::from_str::<wire::Token>(&created)
+                .unwrap()
+                .accessor_id,
+        );
     }
     accessors
 }
@@ -130,6 +145,12 @@ async fn the_list_of_tokens_has_the_bytes_of_each_token() {
     for accessor in create_tokens(&api).await {
         tokens.push(answer(&api, &format!("GET /v1/acl/token/{accessor}"), "").await);
     }
-    assert_eq!(answer(&api, "GET /v1/acl/tokens", "").await, format!("[{}]", tokens.join(",")));
-    assert_eq!(answer(&api, "GET /v1/acl/tokens?servicename=nobody", "").await, "[]");
+    assert_eq!(
+        answer(&api, "GET /v1/acl/tokens", "").await,
+        format!("[{}]", tokens.join(","))
+    );
+    assert_eq!(
+        answer(&api, "GET /v1/acl/tokens?servicename=nobody", "").await,
+        "[]"
+    );
 }

@@ -18,17 +18,37 @@ const KEYS: &str = include_str!("../../src/agent/debug_config_keys.json");
 async fn maintenance_is_the_worst_status_and_a_warning_returns_429() {
     let agent = Agent::start().await;
     let service = r#"{"Name":"a","Check":{"CheckID":"c","TTL":"10m"}}"#;
-    assert_eq!(ask(&agent.api, "PUT /v1/agent/service/register", service).await.0, 200);
+    assert_eq!(
+        ask(&agent.api, "PUT /v1/agent/service/register", service)
+            .await
+            .0,
+        200
+    );
     // The agent starts with the check `t`, which would count too.
-    assert_eq!(ask(&agent.api, "PUT /v1/agent/check/deregister/t", "").await.0, 200);
+    assert_eq!(
+        ask(&agent.api, "PUT /v1/agent/check/deregister/t", "")
+            .await
+            .0,
+        200
+    );
     for (change, code, status) in [
         ("check/pass/c", 200, "passing"),
         ("check/warn/c", 429, "warning"),
         ("check/fail/c", 503, "critical"),
         ("service/maintenance/a?enable=true", 503, "maintenance"),
     ] {
-        assert_eq!(ask(&agent.api, &format!("PUT /v1/agent/{change}"), "").await.0, 200);
-        let health = ask(&agent.api, "GET /v1/agent/health/service/id/a?format=text", "").await;
+        assert_eq!(
+            ask(&agent.api, &format!("PUT /v1/agent/{change}"), "")
+                .await
+                .0,
+            200
+        );
+        let health = ask(
+            &agent.api,
+            "GET /v1/agent/health/service/id/a?format=text",
+            "",
+        )
+        .await;
         assert_eq!(health, (code, status.to_owned()), "{change}");
     }
     agent.stop().await;
@@ -39,7 +59,10 @@ async fn the_accept_header_selects_the_prometheus_format() {
     let api = api("");
     for (accept, is_prometheus) in [
         ("application/openmetrics-text", true),
-        ("application/openmetrics-text;version=1.0.0,text/plain;q=0.5", true),
+        (
+            "application/openmetrics-text;version=1.0.0,text/plain;q=0.5",
+            true,
+        ),
         ("text/plain;version=0.4.0,*/*;q=0.1", true),
         ("text/plain; version=0.0.4", true),
         ("text/plain", false),
@@ -47,22 +70,30 @@ async fn the_accept_header_selects_the_prometheus_format() {
         ("*/*", false),
     ] {
         let mut call = Call::in_process(Method::GET, "", Bytes::new());
-        call.headers.insert(ACCEPT, HeaderValue::from_static(accept));
+        call.headers
+            .insert(ACCEPT, HeaderValue::from_static(accept));
         let reply = answer(&api, "/v1/agent/metrics", call).await;
         assert_eq!(reply.status, 200, "{accept}");
         if is_prometheus {
             // The format is off by default, which the agent says only to those who ask for it.
-            assert_eq!(reply.headers["x-consul-reason"], messages::PROMETHEUS_OFF, "{accept}");
+            assert_eq!(
+                reply.headers["x-consul-reason"],
+                messages::PROMETHEUS_OFF,
+                "{accept}"
+            );
         } else {
-            assert!(serde_json::from_slice::<Value>(&reply.body).is_ok(), "{accept}");
+            assert!(
+                serde_json::from_slice::<Value>(&reply.body).is_ok(),
+                "{accept}"
+            );
         }
     }
 }
 
 #[tokio::test]
 async fn the_current_settings_are_shown() {
-    let api =
-        api(r#"log_level = "WARN" node_meta { rack = "r7" } enable_local_script_checks = true
+    let api = api(
+        r#"log_level = "WARN" node_meta { rack = "r7" } enable_local_script_checks = true
            dns_config { node_ttl = "30s" only_passing = true service_ttl { web = "5s" } }
            limits { kv_max_value_size = 7 } telemetry { prefix_filter = ["+a", "-b"] }
            tls { defaults { ca_file = "ca.pem" tls_cipher_suites = "A, B" } }
@@ -70,7 +101,8 @@ async fn the_current_settings_are_shown() {
            locality { region = "r" }
            service { name = "web" port = 80 token = "s3cret" check { ttl = "5s" } }
            check { name = "x" ttl = "5s" token = "s3cret" }
-           watches = [{ type = "nodes" args = ["true"] token = "s3cret" }]"#);
+           watches = [{ type = "nodes" args = ["true"] token = "s3cret" }]"#,
+    );
     let (_, text) = ask(&api, "GET /v1/agent/self", "").await;
     let shown = text.parse::<Value>().unwrap()["DebugConfig"].take();
     for (path, expected) in [
@@ -96,7 +128,10 @@ async fn the_current_settings_are_shown() {
         assert_eq!(shown.pointer(path), Some(&expected), "{path}");
     }
     let text = shown.to_string();
-    assert!(!text.contains("s3cret") && !text.contains("pUqJr"), "{text}");
+    assert!(
+        !text.contains("s3cret") && !text.contains("pUqJr"),
+        "{text}"
+    );
 }
 
 /// The keys of the configuration in [`KEYS`], with their paths.
@@ -104,7 +139,8 @@ fn leaves(keys: &Value, path: &str, found: &mut Vec<(String, String)>) {
     match keys {
         Value::String(key) => found.push((path.to_owned(), key.clone())),
         Value::Object(keys) => {
-            keys.iter().for_each(|(name, keys)| leaves(keys, &format!("{path}/{name}"), found));
+            keys.iter()
+                .for_each(|(name, keys)| leaves(keys, &format!("{path}/{name}"), found));
         }
         other => panic!("{path}: {other}"),
     }
@@ -124,7 +160,10 @@ fn every_setting_with_an_effect_is_shown() {
             || OTHERWISE.iter().any(|prefix| row.key.starts_with(prefix))
     };
     let current = rows().filter(|row| row.used && row.alias_of.is_none());
-    let missing: Vec<&str> = current.filter(|row| !is_shown(row)).map(|row| row.key).collect();
+    let missing: Vec<&str> = current
+        .filter(|row| !is_shown(row))
+        .map(|row| row.key)
+        .collect();
     assert_eq!(missing, Vec::<&str>::new());
 }
 

@@ -18,7 +18,10 @@ use super::memory::{api, ask};
 
 fn limits() -> ServerLimits {
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    ServerLimits { header_bytes_max: HEADER_BYTES_DEFAULT, connections }
+    ServerLimits {
+        header_bytes_max: HEADER_BYTES_DEFAULT,
+        connections,
+    }
 }
 
 /// Longer than any test here takes, even on a busy machine.
@@ -37,7 +40,13 @@ async fn served(api: Arc<Api>) -> (SocketAddr, CancellationToken) {
 async fn all_answers(stream: &mut (impl AsyncReadExt + Unpin)) -> String {
     let mut bytes = Vec::new();
     // A reset is also an end.
-    let read = async { while stream.read_buf(&mut bytes).await.is_ok_and(|bytes| bytes > 0) {} };
+    let read = async {
+        while stream
+            .read_buf(&mut bytes)
+            .await
+            .is_ok_and(|bytes| bytes > 0)
+        {}
+    };
     tokio::time::timeout(DEADLINE, read).await.unwrap();
     String::from_utf8_lossy(&bytes).into_owned()
 }
@@ -48,12 +57,18 @@ async fn a_connection_is_closed_after_a_long_unread_body() {
     let (address, shutdown) = served(api.clone()).await;
     let smuggled = "PUT /v1/kv/secret HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\nevil";
     let body = format!("{}{smuggled}", "x".repeat(200_000));
-    for (target, status) in [("/v1/kv/a?flags=x", 500), ("/v1/nosuch", 404), ("/v1/kv/", 400)] {
+    for (target, status) in [
+        ("/v1/kv/a?flags=x", 500),
+        ("/v1/nosuch", 404),
+        ("/v1/kv/", 400),
+    ] {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let length = body.len();
         let head = format!("PUT {target} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n");
         // The server may close it before everything is written.
-        let _ = stream.write_all(format!("{head}{body}{smuggled}").as_bytes()).await;
+        let _ = stream
+            .write_all(format!("{head}{body}{smuggled}").as_bytes())
+            .await;
         let text = all_answers(&mut stream).await;
         assert!(text.starts_with(&format!("HTTP/1.1 {status}")), "{text}");
         assert!(text.contains("connection: close"), "{text}");
@@ -115,7 +130,10 @@ async fn an_endless_body_is_refused_with_the_reason() {
     }
     assert!(answer.starts_with(b"HTTP/1.1 413"));
     drop(receive);
-    tokio::time::timeout(Duration::from_secs(10), sender).await.unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(10), sender)
+        .await
+        .unwrap()
+        .unwrap();
     shutdown.cancel();
     server.await.unwrap();
 }

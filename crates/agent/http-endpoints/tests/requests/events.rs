@@ -11,7 +11,10 @@ async fn the_index_of_a_list_is_derived_from_its_newest_id() {
     let reply = send(&api, Method::GET, "/v1/event/list", b"").await;
     assert_eq!(reply.headers["x-consul-index"], "1");
     let id = "00000000-0000-0003-0000-000000000005";
-    api.events.push(UserEvent { id: id.into(), ..UserEvent::default() });
+    api.events.push(UserEvent {
+        id: id.into(),
+        ..UserEvent::default()
+    });
     let reply = send(&api, Method::GET, "/v1/event/list", b"").await;
     assert_eq!(reply.headers["x-consul-index"], (3_u64 ^ 5).to_string());
 }
@@ -36,7 +39,10 @@ async fn filters_choose_by_node_service_and_tag() {
         assert_eq!(api.events.list("").len() > before, expected, "{request}");
     }
     let text = "Invalid node filter: error parsing regexp: missing closing ): `(`";
-    assert_eq!(ask(&api, "PUT /v1/event/fire/deploy?node=(", "").await, (500, text.to_owned()));
+    assert_eq!(
+        ask(&api, "PUT /v1/event/fire/deploy?node=(", "").await,
+        (500, text.to_owned())
+    );
     let (status, text) = ask(&api, r"PUT /v1/event/fire/deploy?node=(\pL{20}){20}", "").await;
     assert_eq!(status, 400, "{text}");
 }

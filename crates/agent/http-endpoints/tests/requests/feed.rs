@@ -21,7 +21,10 @@ async fn a_bookmark_does_not_end_the_read_of_a_reader_that_catches_up() {
             advance(BOOKMARK_INTERVAL).await;
         }
     };
-    let mut stream = send(&api, Method::GET, "/v1/feed?topic=kv:", b"").await.stream.unwrap();
+    let mut stream = send(&api, Method::GET, "/v1/feed?topic=kv:", b"")
+        .await
+        .stream
+        .unwrap();
     let mut next = async || {
         let part = stream.frame().await.unwrap().unwrap().into_data().unwrap();
         String::from_utf8_lossy(&part).into_owned()
@@ -39,6 +42,10 @@ async fn a_bookmark_does_not_end_the_read_of_a_reader_that_catches_up() {
     cluster.holds_answers.send_replace(false);
     assert!(is_bookmark(&next().await));
     let keys = |part: String| ["first", "second", "third"].map(|key| part.contains(key));
-    assert_eq!(keys(next().await), [true, true, false], "the read from before the third");
+    assert_eq!(
+        keys(next().await),
+        [true, true, false],
+        "the read from before the third"
+    );
     assert_eq!(keys(next().await), [false, false, true]);
 }

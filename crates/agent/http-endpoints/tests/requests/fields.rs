@@ -75,7 +75,11 @@ fn services() -> Vec<Endpoint> {
         body,
         parts: parts::parts::<ServiceDefinition>(),
         below,
-        reads: &["/v1/agent/services", "/v1/agent/checks", "/v1/catalog/node-services/node1"],
+        reads: &[
+            "/v1/agent/services",
+            "/v1/agent/checks",
+            "/v1/catalog/node-services/node1",
+        ],
         hidden: &HIDDEN_IN_CHECKS,
         keeps: true,
     };
@@ -86,8 +90,14 @@ fn services() -> Vec<Endpoint> {
     let of_sidecar = vec![field("Connect"), field("SidecarService")];
     vec![
         endpoint(proxy, Vec::new()),
-        endpoint(json!({"Name": "s", "Port": 1, "Connect": {"Native": true}}), Vec::new()),
-        endpoint(json!({"Name": "s", "Port": 1, "Connect": {"SidecarService": {}}}), of_sidecar),
+        endpoint(
+            json!({"Name": "s", "Port": 1, "Connect": {"Native": true}}),
+            Vec::new(),
+        ),
+        endpoint(
+            json!({"Name": "s", "Port": 1, "Connect": {"SidecarService": {}}}),
+            of_sidecar,
+        ),
     ]
 }
 
@@ -158,7 +168,11 @@ fn catalog() -> Vec<Endpoint> {
     let whole = json!({"Node": "n", "Address": "127.0.0.1", "Service": {"Service": "s"},
         "Check": {"Name": "c"}, "Checks": [{"Name": "d"}]});
     vec![
-        endpoint("PUT /v1/catalog/register", whole, parts::parts::<CatalogRegistration>()),
+        endpoint(
+            "PUT /v1/catalog/register",
+            whole,
+            parts::parts::<CatalogRegistration>(),
+        ),
         endpoint(
             "PUT /v1/catalog/deregister",
             json!({"Node": "none"}),
@@ -196,8 +210,14 @@ fn transactions() -> Vec<Endpoint> {
         let nouns = [
             ("KV", json!({"Verb": verb, "Key": "a", "Value": "MQ=="})),
             ("Node", json!({"Verb": verb, "Node": node.clone()})),
-            ("Service", json!({"Verb": verb, "Node": "n", "Service": {"ID": "s", "Service": "s"}})),
-            ("Check", json!({"Verb": verb, "Check": {"Node": "n", "Name": "c"}})),
+            (
+                "Service",
+                json!({"Verb": verb, "Node": "n", "Service": {"ID": "s", "Service": "s"}}),
+            ),
+            (
+                "Check",
+                json!({"Verb": verb, "Check": {"Node": "n", "Name": "c"}}),
+            ),
         ];
         for (noun, op) in nouns {
             let is_of_noun = |part: &&Part| match part.way.as_slice() {
@@ -210,7 +230,11 @@ fn transactions() -> Vec<Endpoint> {
                 parts: all_parts.iter().filter(is_of_noun).cloned().collect(),
                 below: Vec::new(),
                 reads: CATALOG,
-                hidden: if noun == "KV" { &HIDDEN_IN_KEYS } else { &HIDDEN_IN_CATALOG },
+                hidden: if noun == "KV" {
+                    &HIDDEN_IN_KEYS
+                } else {
+                    &HIDDEN_IN_CATALOG
+                },
                 // A conditional check of an unknown node is lost. Source: recording random/txn9.
                 keeps: verb == "set" || (verb == "cas" && noun != "Check"),
             });
@@ -233,7 +257,14 @@ fn wrong(kind: &Type) -> Vec<Value> {
         Type::Bool => vec![json!("true"), json!(1)],
         Type::Whole(min, max) => {
             let (below, above) = (beyond(min - 1), beyond(max + 1));
-            vec![json!("80"), json!(true), json!(1.5), json!(1e300), below, above]
+            vec![
+                json!("80"),
+                json!(true),
+                json!(1.5),
+                json!(1e300),
+                below,
+                above,
+            ]
         }
         Type::Float => vec![json!("1"), json!(true)],
         Type::Text => vec![json!(1), json!(true)],
@@ -303,7 +334,10 @@ impl Endpoint {
     async fn is_served(&self, agent: &Agent, after: &str) {
         let (status, text) = ask(&agent.api, self.request, &self.body.to_string()).await;
         let is_conflict = status == 409 && self.request == "PUT /v1/txn";
-        assert!(status == 200 || is_conflict, "{status} {text} after {after}");
+        assert!(
+            status == 200 || is_conflict,
+            "{status} {text} after {after}"
+        );
     }
 }
 
@@ -356,12 +390,22 @@ async fn wrong_types_are_refused(endpoints: Vec<Endpoint>) {
 
 /// Each value gets a new agent, whose start would spend most of its time on the other routes.
 async fn small_agent(endpoint: &Endpoint) -> Agent {
-    const USED: [&str; 6] =
-        ["agent/service", "agent/check", "catalog/", "coordinate/", "health/node", "txn"];
+    const USED: [&str; 6] = [
+        "agent/service",
+        "agent/check",
+        "catalog/",
+        "coordinate/",
+        "health/node",
+        "txn",
+    ];
     static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         let is_used = |route: &&Route| USED.iter().any(|part| route.pattern.contains(part));
         let used = tribune_http_endpoints::ROUTES.iter().filter(is_used);
-        used.map(|route| Route { cost: Cost::Quick, ..*route }).collect()
+        used.map(|route| Route {
+            cost: Cost::Quick,
+            ..*route
+        })
+        .collect()
     });
     // These requests are about other nodes, and never reach the agent's own services and checks.
     let is_catalog_request = endpoint.reads == CATALOG;
@@ -380,7 +424,10 @@ async fn odd_values_are_refused_or_kept(endpoints: Vec<Endpoint>) {
                 let body = endpoint.modified(part, &value);
                 let (status, text) = ask(&agent.api, endpoint.request, &body).await;
                 let about = format!("{} {:.300}: {status} {text:.300}", endpoint.request, body);
-                assert!(status == 200 || status == 400 || is_recorded(status, &text), "{about}");
+                assert!(
+                    status == 200 || status == 400 || is_recorded(status, &text),
+                    "{about}"
+                );
                 let is_kept = endpoint.keeps && !endpoint.is_hidden(part, &value);
                 if status == 200 && is_kept {
                     let mut read = text;
@@ -464,7 +511,11 @@ async fn an_invalid_coordinate_is_refused() {
     let mut cases = Vec::new();
     for length in (0..DIMENSIONS).chain([DIMENSIONS + 1, 1000]) {
         let numbers = json!(vec![0.0; length]).to_string();
-        cases.push((with("Vec", &numbers), 500, messages::INCOMPATIBLE_COORDINATE));
+        cases.push((
+            with("Vec", &numbers),
+            500,
+            messages::INCOMPATIBLE_COORDINATE,
+        ));
     }
     for number in ["1e309", "-1e400", "1e999999999999"] {
         for field in ["Error", "Adjustment", "Height"] {
@@ -476,17 +527,27 @@ async fn an_invalid_coordinate_is_refused() {
     for number in ["NaN", "Infinity", "+1", "0x1", "1e", ".5"] {
         cases.push((with("Error", number), 400, "invalid character"));
     }
-    cases.push((json!({"Node": "node1"}).to_string(), 400, messages::MISSING_COORDINATE));
+    cases.push((
+        json!({"Node": "node1"}).to_string(),
+        400,
+        messages::MISSING_COORDINATE,
+    ));
     let entry = json!({"Node": "node1", "Coord": []}).to_string();
     cases.push((entry, 400, "Coord"));
     for (body, expected, why) in cases {
         let (status, text) = ask(&agent.api, UPDATE, &body).await;
-        assert!(status == expected && text.contains(why), "{body:.200}: {status} {text}");
+        assert!(
+            status == expected && text.contains(why),
+            "{body:.200}: {status} {text}"
+        );
         assert!(text.len() < 1024, "{body:.200}: {text}");
         let read = ask(&agent.api, "GET /v1/coordinate/nodes", "").await;
         assert_eq!(read, (200, "[]".to_owned()), "{body:.200}");
     }
-    assert_eq!(ask(&agent.api, UPDATE, &coordinate().to_string()).await.0, 200);
+    assert_eq!(
+        ask(&agent.api, UPDATE, &coordinate().to_string()).await.0,
+        200
+    );
     let (_, text) = ask(&agent.api, "GET /v1/coordinate/nodes", "").await;
     assert!(text.contains("node1"), "{text}");
     agent.stop().await;

@@ -17,15 +17,24 @@ async fn changes_of_services_and_checks_are_logged_with_their_reason() {
     for (request, body) in [
         ("PUT /v1/agent/service/register", service),
         ("PUT /v1/agent/service/register", service),
-        ("PUT /v1/agent/service/register", &service.replace("10s", "20s")),
+        (
+            "PUT /v1/agent/service/register",
+            &service.replace("10s", "20s"),
+        ),
         (
             "PUT /v1/agent/service/register",
             r#"{"Name":"web","Port":81,"Tags":["a"],"Meta":{"b":"c"}}"#,
         ),
         ("PUT /v1/agent/check/pass/http", ""),
-        ("PUT /v1/agent/check/fail/http?note=connection%20refused%0Adetails", ""),
+        (
+            "PUT /v1/agent/check/fail/http?note=connection%20refused%0Adetails",
+            "",
+        ),
         ("PUT /v1/agent/check/fail/http?note=another%20text", ""),
-        ("PUT /v1/agent/service/maintenance/web?enable=true&reason=upgrade", ""),
+        (
+            "PUT /v1/agent/service/maintenance/web?enable=true&reason=upgrade",
+            "",
+        ),
         ("PUT /v1/agent/service/maintenance/web?enable=false", ""),
         ("PUT /v1/agent/service/deregister/web", ""),
         ("PUT /v1/agent/maintenance?enable=true", ""),
@@ -34,7 +43,9 @@ async fn changes_of_services_and_checks_are_logged_with_their_reason() {
     }
     agent.stop().await;
     let text = String::from_utf8(
-        std::iter::from_fn(|| listening.lines.try_recv().ok()).flatten().collect(),
+        std::iter::from_fn(|| listening.lines.try_recv().ok())
+            .flatten()
+            .collect(),
     )
     .unwrap();
     let lines: Vec<String> = text

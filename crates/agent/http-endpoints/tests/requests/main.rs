@@ -48,10 +48,30 @@ async fn unknown_paths_and_methods_have_the_answers_of_consul() {
             ("OPTIONS /v1/nosuch", "", S::NOT_FOUND, m::NO_SUCH_ENDPOINT),
             ("GET /v1/acl/list", "", S::NOT_FOUND, m::NO_SUCH_ENDPOINT),
             ("GET /v1/acl/policies", "", S::UNAUTHORIZED, m::ACL_DISABLED),
-            ("PUT /v1/agent/token/agent", "{}", S::UNAUTHORIZED, m::ACL_DISABLED),
-            ("GET /v1/operator/utilization", "", S::NOT_FOUND, m::UTILIZATION_ENTERPRISE),
-            ("GET /v1/peerings", "", S::NOT_IMPLEMENTED, "peering: not implemented yet"),
-            ("PATCH /v1/kv/k", "", S::METHOD_NOT_ALLOWED, "method PATCH not allowed"),
+            (
+                "PUT /v1/agent/token/agent",
+                "{}",
+                S::UNAUTHORIZED,
+                m::ACL_DISABLED,
+            ),
+            (
+                "GET /v1/operator/utilization",
+                "",
+                S::NOT_FOUND,
+                m::UTILIZATION_ENTERPRISE,
+            ),
+            (
+                "GET /v1/peerings",
+                "",
+                S::NOT_IMPLEMENTED,
+                "peering: not implemented yet",
+            ),
+            (
+                "PATCH /v1/kv/k",
+                "",
+                S::METHOD_NOT_ALLOWED,
+                "method PATCH not allowed",
+            ),
             ("GET /v1/kv/k%07", "", S::BAD_REQUEST, ""),
             ("GET /robots.txt", "", S::OK, m::ROBOTS),
         ],
@@ -80,7 +100,10 @@ async fn force_leave_removes_a_node_outside_the_pool_only_if_it_is_lost() {
 #[tokio::test]
 async fn answers_have_the_allow_and_default_policy_headers() {
     let api = api("");
-    for (method, status) in [(Method::OPTIONS, S::OK), (Method::HEAD, S::METHOD_NOT_ALLOWED)] {
+    for (method, status) in [
+        (Method::OPTIONS, S::OK),
+        (Method::HEAD, S::METHOD_NOT_ALLOWED),
+    ] {
         let reply = send(&api, method, "/v1/kv/k", b"").await;
         assert_eq!(reply.status, status);
         assert_eq!(reply.headers[ALLOW], "OPTIONS,GET,PUT,DELETE");
@@ -107,14 +130,20 @@ async fn paths_are_redirected_to_their_clean_form_with_their_parameters() {
 
 #[tokio::test]
 async fn block_endpoints_refuses_requests() {
-    let api =
-        api(r#"ui_config { enabled = false } http_config { block_endpoints = ["/v1/catalog/node/"]
+    let api = api(
+        r#"ui_config { enabled = false } http_config { block_endpoints = ["/v1/catalog/node/"]
         allow_write_http_from = ["10.0.0.0/8"]
-        response_headers { Access-Control-Allow-Origin = "*" } }"#);
+        response_headers { Access-Control-Allow-Origin = "*" } }"#,
+    );
     script(
         &api,
         &[
-            ("GET /v1/catalog/node/node1", "", S::FORBIDDEN, m::ENDPOINT_BLOCKED),
+            (
+                "GET /v1/catalog/node/node1",
+                "",
+                S::FORBIDDEN,
+                m::ENDPOINT_BLOCKED,
+            ),
             ("PUT /v1/kv/a", "x", S::FORBIDDEN, m::ACCESS_RESTRICTED),
             ("GET /v1/catalog/nodes?cached", "", S::OK, "*"),
             ("GET /", "", S::OK, m::UI_DISABLED),
@@ -136,7 +165,9 @@ async fn allow_write_http_from_restricts_writes() {
         (r#""10.0.0.0/8", "fd00::/8""#, "127.0.0.1", false),
         (r#""::/0""#, "10.1.2.3", false),
     ] {
-        let api = api(&format!("http_config {{ allow_write_http_from = [{from}] }}"));
+        let api = api(&format!(
+            "http_config {{ allow_write_http_from = [{from}] }}"
+        ));
         assert_eq!(
             tribune_http_api::dispatch::guards::may_write(&api, client.parse().unwrap()),
             expected,
@@ -207,11 +238,17 @@ async fn the_ui_can_be_served_at_the_root_and_hides_no_route() {
 async fn the_ui_counts_the_rows_that_it_omits() {
     let api = api("");
     for number in 0..502 {
-        assert_eq!(ask(&api, &format!("PUT /v1/kv/key{number:03}"), "").await.0, 200);
+        assert_eq!(
+            ask(&api, &format!("PUT /v1/kv/key{number:03}"), "").await.0,
+            200
+        );
     }
     let (_, html) = ask(&api, "GET /ui/", "").await;
     assert!(html.contains("<h2>Keys (502)</h2>"), "{html}");
-    assert!(html.contains("key499") && !html.contains("key500"), "{html}");
+    assert!(
+        html.contains("key499") && !html.contains("key500"),
+        "{html}"
+    );
     assert!(html.contains("and 2 more"), "{html}");
 }
 
@@ -235,7 +272,12 @@ async fn keys_can_be_written_read_and_deleted() {
                 S::INTERNAL_SERVER_ERROR,
                 "raft apply failed: missing session",
             ),
-            ("GET /v1/kv/a?dc=nowhere", "", S::INTERNAL_SERVER_ERROR, m::NO_PATH_TO_DATACENTER),
+            (
+                "GET /v1/kv/a?dc=nowhere",
+                "",
+                S::INTERNAL_SERVER_ERROR,
+                m::NO_PATH_TO_DATACENTER,
+            ),
             ("DELETE /v1/kv/a", "", S::OK, "true"),
             ("GET /v1/kv/a", "", S::NOT_FOUND, ""),
         ],
@@ -251,7 +293,11 @@ async fn pretty_indents_json_and_reads_have_an_index() {
         r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":"MQ==","CreateIndex":11,"ModifyIndex":11}]"#;
     assert_eq!(ask(&api, "GET /v1/kv/a", "").await.1, expected);
     let reply = send(&api, Method::GET, "/v1/kv/a?pretty", b"").await;
-    assert!(reply.body.starts_with(b"[\n    {\n        \"LockIndex\": 0,"));
+    assert!(
+        reply
+            .body
+            .starts_with(b"[\n    {\n        \"LockIndex\": 0,")
+    );
     assert_eq!(reply.headers["x-consul-index"], "11");
     assert_eq!(reply.headers["x-consul-knownleader"], "true");
 }
@@ -259,7 +305,12 @@ async fn pretty_indents_json_and_reads_have_an_index() {
 #[tokio::test]
 async fn sessions_can_be_created_and_destroyed() {
     let api = api("");
-    ask(&api, "PUT /v1/catalog/register", r#"{"Node":"node1","Address":"127.0.0.1"}"#).await;
+    ask(
+        &api,
+        "PUT /v1/catalog/register",
+        r#"{"Node":"node1","Address":"127.0.0.1"}"#,
+    )
+    .await;
     let (status, text) = ask(&api, "PUT /v1/session/create", r#"{"Checks":[]}"#).await;
     assert_eq!(status, 200, "{text}");
     let created: tribune_api::session::SessionCreated = serde_json::from_str(&text).unwrap();
@@ -277,8 +328,18 @@ async fn sessions_can_be_created_and_destroyed() {
             ),
             ("PUT /v1/session/destroy/notauuid", "", S::OK, "true"),
             ("GET /v1/session/info/notauuid", "", S::OK, "[]"),
-            ("PUT /v1/session/renew/x", "", S::NOT_FOUND, "Session id 'x' not found"),
-            ("PUT /v1/session/renew/", "", S::BAD_REQUEST, m::MISSING_SESSION),
+            (
+                "PUT /v1/session/renew/x",
+                "",
+                S::NOT_FOUND,
+                "Session id 'x' not found",
+            ),
+            (
+                "PUT /v1/session/renew/",
+                "",
+                S::BAD_REQUEST,
+                m::MISSING_SESSION,
+            ),
         ],
     )
     .await;
@@ -290,15 +351,38 @@ async fn transactions_answer_200_or_409() {
     script(
         &api,
         &[
-            ("PUT /v1/txn", r#"[{"KV":{"Verb":"set","Key":"a","Value":"MQ=="}}]"#, S::OK, "*"),
-            ("PUT /v1/txn", r#"[{"KV":{"Verb":"get","Key":"none"}}]"#, S::CONFLICT, "*"),
+            (
+                "PUT /v1/txn",
+                r#"[{"KV":{"Verb":"set","Key":"a","Value":"MQ=="}}]"#,
+                S::OK,
+                "*",
+            ),
+            (
+                "PUT /v1/txn",
+                r#"[{"KV":{"Verb":"get","Key":"none"}}]"#,
+                S::CONFLICT,
+                "*",
+            ),
             ("PUT /v1/txn", "null", S::OK, "*"),
-            ("PUT /v1/txn", "", S::BAD_REQUEST, "Failed to parse body: EOF"),
+            (
+                "PUT /v1/txn",
+                "",
+                S::BAD_REQUEST,
+                "Failed to parse body: EOF",
+            ),
         ],
     )
     .await;
-    let (_, text) = ask(&api, "PUT /v1/txn", r#"[{"KV":{"Verb":"explode","Key":"a"}}]"#).await;
-    assert!(text.contains("\"KnownLeader\":false") && text.contains("\"Index\":0"), "{text}");
+    let (_, text) = ask(
+        &api,
+        "PUT /v1/txn",
+        r#"[{"KV":{"Verb":"explode","Key":"a"}}]"#,
+    )
+    .await;
+    assert!(
+        text.contains("\"KnownLeader\":false") && text.contains("\"Index\":0"),
+        "{text}"
+    );
 }
 
 #[tokio::test]
@@ -311,8 +395,18 @@ async fn events_are_listed_after_they_are_fired() {
             ("GET /v1/event/list", "", S::OK, "[]"),
             ("PUT /v1/event/fire/deploy", "payload", S::OK, "*"),
             ("PUT /v1/event/fire/deploy?service=none", "", S::OK, "*"),
-            ("PUT /v1/event/fire/deploy", &long, S::PAYLOAD_TOO_LARGE, "*"),
-            ("PUT /v1/event/fire/", "", S::BAD_REQUEST, m::MISSING_EVENT_NAME),
+            (
+                "PUT /v1/event/fire/deploy",
+                &long,
+                S::PAYLOAD_TOO_LARGE,
+                "*",
+            ),
+            (
+                "PUT /v1/event/fire/",
+                "",
+                S::BAD_REQUEST,
+                m::MISSING_EVENT_NAME,
+            ),
         ],
     )
     .await;
@@ -333,11 +427,26 @@ async fn a_registered_service_is_in_the_catalog_and_in_the_ui() {
         &api,
         &[
             ("PUT /v1/catalog/register", body, S::OK, "true"),
-            ("PUT /v1/catalog/register", dangling, S::INTERNAL_SERVER_ERROR, unknown),
-            ("GET /v1/catalog/services", "", S::OK, r#"{"db":["\u003cb\u003e"]}"#),
+            (
+                "PUT /v1/catalog/register",
+                dangling,
+                S::INTERNAL_SERVER_ERROR,
+                unknown,
+            ),
+            (
+                "GET /v1/catalog/services",
+                "",
+                S::OK,
+                r#"{"db":["\u003cb\u003e"]}"#,
+            ),
             ("GET /v1/catalog/service/none", "", S::OK, "[]"),
             ("GET /v1/catalog/node/none", "", S::OK, "null"),
-            ("GET /v1/health/service/db?passing=abc", "", S::BAD_REQUEST, m::INVALID_PASSING),
+            (
+                "GET /v1/health/service/db?passing=abc",
+                "",
+                S::BAD_REQUEST,
+                m::INVALID_PASSING,
+            ),
         ],
     )
     .await;
@@ -346,14 +455,22 @@ async fn a_registered_service_is_in_the_catalog_and_in_the_ui() {
     assert_eq!((found.len(), found[0].checks.len()), (1, 1));
     let (status, page) = ask(&api, "GET /ui/", "").await;
     assert_eq!(status, 200);
-    assert!(page.contains("<td>db</td>") && page.contains("&lt;b&gt;"), "{page}");
+    assert!(
+        page.contains("<td>db</td>") && page.contains("&lt;b&gt;"),
+        "{page}"
+    );
 }
 
 #[tokio::test]
 async fn the_agent_counts_its_own_registrations() {
     let agent = Agent::start().await;
     let service = r#"{"Name":"s","Port":1,"Checks":[{"TTL":"1m"},{"TCP":"a:1","Interval":"1m"}]}"#;
-    assert_eq!(ask(&agent.api, "PUT /v1/agent/service/register", service).await.0, 200);
+    assert_eq!(
+        ask(&agent.api, "PUT /v1/agent/service/register", service)
+            .await
+            .0,
+        200
+    );
     let (_, text) = ask(&agent.api, "GET /v1/agent/self", "").await;
     let found: tribune_api::agent::Self_ = serde_json::from_str(&text).unwrap();
     let agent_stat = |name: &str| found.stats["agent"][name].clone();
@@ -382,10 +499,19 @@ async fn invalid_keys_are_refused_or_accepted_with_a_warning() {
             let reply = send(&api, Method::PUT, &format!("/v1/kv/{key}"), b"").await;
             assert_eq!(reply.status, status, "{key}");
             let text = "KV key validation bypassed: invalid key name";
-            let warning = reply.headers.get(WARNING).map(|value| value.to_str().unwrap());
-            assert_eq!(warning.is_some_and(|warning| warning.starts_with(text)), status == 200);
+            let warning = reply
+                .headers
+                .get(WARNING)
+                .map(|value| value.to_str().unwrap());
+            assert_eq!(
+                warning.is_some_and(|warning| warning.starts_with(text)),
+                status == 200
+            );
         }
         let reply = send(&api, Method::PUT, "/v1/kv/in%20ner", b"").await;
-        assert_eq!((reply.status.as_u16(), reply.headers.get(WARNING)), (200, None));
+        assert_eq!(
+            (reply.status.as_u16(), reply.headers.get(WARNING)),
+            (200, None)
+        );
     }
 }

@@ -105,9 +105,18 @@ impl Agent {
             &mut tasks,
         );
         let api = Api::new(routes, DEFAULT_CONFIG.clone(), cluster, local.ok(), parts);
-        let agent = Agent { api: Arc::new(api), shutdown, tasks };
+        let agent = Agent {
+            api: Arc::new(api),
+            shutdown,
+            tasks,
+        };
         let check = r#"{"ID":"t","Name":"t","TTL":"10s"}"#;
-        assert_eq!(ask(&agent.api, "PUT /v1/agent/check/register", check).await.0, 200);
+        assert_eq!(
+            ask(&agent.api, "PUT /v1/agent/check/register", check)
+                .await
+                .0,
+            200
+        );
         agent
     }
 
@@ -115,7 +124,11 @@ impl Agent {
     pub fn without_registrations(routes: &'static [Route]) -> Agent {
         let cluster = Arc::new(MemoryCluster::new());
         let api = Api::new(routes, DEFAULT_CONFIG.clone(), cluster, None, parts());
-        Agent { api: Arc::new(api), shutdown: CancellationToken::new(), tasks: JoinSet::new() }
+        Agent {
+            api: Arc::new(api),
+            shutdown: CancellationToken::new(),
+            tasks: JoinSet::new(),
+        }
     }
 
     pub async fn stop(mut self) {
@@ -130,7 +143,12 @@ struct AlwaysPassing;
 
 impl Prober for AlwaysPassing {
     fn probe(&self, _: ProbeRequest) -> BoxFuture<'static, ProbeOutcome> {
-        Box::pin(async { ProbeOutcome { status: CheckStatus::Passing, output: "well".into() } })
+        Box::pin(async {
+            ProbeOutcome {
+                status: CheckStatus::Passing,
+                output: "well".into(),
+            }
+        })
     }
 }
 
@@ -145,7 +163,10 @@ pub async fn send(api: &Arc<Api>, method: Method, target: &str, body: &[u8]) -> 
 pub async fn ask(api: &Arc<Api>, request: &str, body: &str) -> (u16, String) {
     let (method, target) = request.split_once(' ').unwrap();
     let reply = send(api, method.parse().unwrap(), target, body.as_bytes()).await;
-    (reply.status.as_u16(), String::from_utf8_lossy(&reply.body).into_owned())
+    (
+        reply.status.as_u16(),
+        String::from_utf8_lossy(&reply.body).into_owned(),
+    )
 }
 
 /// Sends requests one after the other and checks each answer's status and, unless it is `*`, text.

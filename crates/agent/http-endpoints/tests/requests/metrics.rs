@@ -10,9 +10,15 @@ use tribune_metrics::Registry;
 
 #[test]
 fn every_pattern_counted_is_one_of_the_routes() {
-    let counted = ENDPOINTS.iter().map(|row| row.0).chain(SERVICES.iter().map(|row| row.0));
+    let counted = ENDPOINTS
+        .iter()
+        .map(|row| row.0)
+        .chain(SERVICES.iter().map(|row| row.0));
     for pattern in counted {
-        assert!(ROUTES.iter().any(|route| route.pattern == pattern), "{pattern}");
+        assert!(
+            ROUTES.iter().any(|route| route.pattern == pattern),
+            "{pattern}"
+        );
     }
 }
 
@@ -20,7 +26,10 @@ fn every_pattern_counted_is_one_of_the_routes() {
 fn a_request_is_timed_and_a_service_that_is_not_there_is_counted() {
     let registry = Registry::new();
     let metrics = HttpMetrics::new(&registry, "node1", ROUTES.iter().map(|route| route.pattern));
-    let route = ROUTES.iter().position(|r| r.pattern == "/v1/catalog/service/").unwrap();
+    let route = ROUTES
+        .iter()
+        .position(|r| r.pattern == "/v1/catalog/service/")
+        .unwrap();
     let reply = Reply::encoded(bytes::Bytes::from_static(b"[]"));
     metrics.answered(route, &Method::GET, &reply, Duration::from_millis(3));
     metrics.count_service_read(route, "web", &reply);
@@ -28,8 +37,12 @@ fn a_request_is_timed_and_a_service_that_is_not_there_is_counted() {
     let sample = &snapshot.samples[0];
     assert_eq!((sample.name, sample.total_sum), ("api.http", 3.0));
     assert_eq!(sample.labels[1].1, "v1.catalog.service._");
-    let moved: Vec<_> =
-        snapshot.counters.iter().filter(|c| c.total_sum > 0.0).map(|c| c.name).collect();
+    let moved: Vec<_> = snapshot
+        .counters
+        .iter()
+        .filter(|c| c.total_sum > 0.0)
+        .map(|c| c.name)
+        .collect();
     assert_eq!(
         moved,
         [

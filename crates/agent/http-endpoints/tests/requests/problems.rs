@@ -24,7 +24,12 @@ async fn ask_client_agent(error: ClusterError) -> (u16, String) {
         on_call: Box::new(move |_| Err(error.clone())),
         ..ScriptedCluster::default()
     };
-    ask(&api_of(Arc::new(config), Arc::new(cluster)), "GET /v1/status/problems", "").await
+    ask(
+        &api_of(Arc::new(config), Arc::new(cluster)),
+        "GET /v1/status/problems",
+        "",
+    )
+    .await
 }
 
 #[tokio::test]
@@ -42,19 +47,40 @@ async fn with_an_old_server_the_failing_services_and_nodes_are_still_listed() {
     let api = api("");
     for (node, service, check) in [
         ("n1", "web", json!({ "CheckID": "a", "ServiceID": "web" })),
-        ("n1", "web-sidecar-proxy", json!({ "CheckID": "b", "ServiceID": "web-sidecar-proxy" })),
-        ("n1", "api", json!({ "CheckID": "c", "ServiceID": "api", "Status": "warning" })),
-        ("n1", "api-sidecar-proxy", json!({ "CheckID": "d", "ServiceID": "api-sidecar-proxy" })),
+        (
+            "n1",
+            "web-sidecar-proxy",
+            json!({ "CheckID": "b", "ServiceID": "web-sidecar-proxy" }),
+        ),
+        (
+            "n1",
+            "api",
+            json!({ "CheckID": "c", "ServiceID": "api", "Status": "warning" }),
+        ),
+        (
+            "n1",
+            "api-sidecar-proxy",
+            json!({ "CheckID": "d", "ServiceID": "api-sidecar-proxy" }),
+        ),
         ("n2", "db", json!({ "CheckID": "serfHealth" })),
     ] {
         let service = json!({ "Service": service });
         let body = json!({ "Node": node, "Address": "::1", "Service": service, "Check": check });
-        assert_eq!(ask(&api, "PUT /v1/catalog/register", &body.to_string()).await.0, 200);
+        assert_eq!(
+            ask(&api, "PUT /v1/catalog/register", &body.to_string())
+                .await
+                .0,
+            200
+        );
     }
     let (_, text) = ask(&api, "GET /v1/status/problems", "").await;
     let diagnosis: Diagnosis = serde_json::from_slice(text.as_bytes()).unwrap();
     let ids = Vec::from_iter(diagnosis.problems.iter().map(|problem| problem.id.as_str()));
-    let critical = ["node-lost/n2", "service-failing/api-sidecar-proxy", "service-failing/web"];
+    let critical = [
+        "node-lost/n2",
+        "service-failing/api-sidecar-proxy",
+        "service-failing/web",
+    ];
     assert_eq!(ids, [&critical[..], &["service-failing/api"]].concat());
     assert_eq!(diagnosis.problems[0].unavailable.names, ["db"]);
     assert_eq!(diagnosis.unchecked[0].reason, UncheckedReason::OldServers);

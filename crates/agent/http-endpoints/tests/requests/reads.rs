@@ -50,7 +50,10 @@ async fn json(api: &Arc<Api>, target: &str) -> Value {
 /// The values of a pointer in each row of an answer, joined by blanks.
 async fn column(api: &Arc<Api>, target: &str, pointer: &str) -> String {
     let rows = json(api, target).await;
-    let rows = rows.as_array().unwrap_or_else(|| panic!("{target}: {rows}")).iter();
+    let rows = rows
+        .as_array()
+        .unwrap_or_else(|| panic!("{target}: {rows}"))
+        .iter();
     let cell = |row: &Value| match row.pointer(pointer) {
         Some(Value::String(text)) => text.clone(),
         other => other.map_or("-".to_owned(), Value::to_string),
@@ -66,7 +69,10 @@ async fn an_unknown_peer_has_the_empty_answer_of_each_endpoint() {
             ("catalog/nodes", "[]"),
             ("catalog/services", "{}"),
             ("catalog/node/n1", "null"),
-            ("catalog/node-services/n1", r#"{"Node":null,"Services":null}"#),
+            (
+                "catalog/node-services/n1",
+                r#"{"Node":null,"Services":null}"#,
+            ),
             ("health/state/any", "[]"),
         ] {
             let found = ask(&api, &format!("GET /v1/{path}?peer=east"), "").await;
@@ -87,9 +93,19 @@ async fn unknown_names_return_an_empty_list_null_or_404() {
             ("GET /v1/catalog/service/none", "", S::OK, "[]"),
             ("GET /v1/catalog/connect/none", "", S::OK, "[]"),
             ("GET /v1/catalog/node/none", "", S::OK, "null"),
-            ("GET /v1/catalog/node-services/none", "", S::OK, r#"{"Node":null,"Services":null}"#),
+            (
+                "GET /v1/catalog/node-services/none",
+                "",
+                S::OK,
+                r#"{"Node":null,"Services":null}"#,
+            ),
             ("GET /v1/catalog/gateway-services/none", "", S::OK, "[]"),
-            ("GET /v1/catalog/gateway-services/none?index=1&wait=1ms", "", S::OK, "[]"),
+            (
+                "GET /v1/catalog/gateway-services/none?index=1&wait=1ms",
+                "",
+                S::OK,
+                "[]",
+            ),
             ("GET /v1/health/service/none", "", S::OK, "[]"),
             ("GET /v1/health/connect/none", "", S::OK, "[]"),
             ("GET /v1/health/ingress/none", "", S::OK, "[]"),
@@ -102,9 +118,24 @@ async fn unknown_names_return_an_empty_list_null_or_404() {
             ("GET /v1/internal/ui/node/none", "", S::NOT_FOUND, ""),
             ("GET /v1/internal/ui/services", "", S::OK, "[]"),
             ("GET /v1/internal/ui/catalog-overview", "", S::OK, overview),
-            ("GET /v1/internal/ui/exported-services?peer=none", "", S::OK, "[]"),
-            ("GET /v1/internal/ui/gateway-services-nodes/none", "", S::OK, "[]"),
-            ("GET /v1/internal/ui/gateway-intentions/none", "", S::OK, "[]"),
+            (
+                "GET /v1/internal/ui/exported-services?peer=none",
+                "",
+                S::OK,
+                "[]",
+            ),
+            (
+                "GET /v1/internal/ui/gateway-services-nodes/none",
+                "",
+                S::OK,
+                "[]",
+            ),
+            (
+                "GET /v1/internal/ui/gateway-intentions/none",
+                "",
+                S::OK,
+                "[]",
+            ),
         ],
     )
     .await;
@@ -142,7 +173,10 @@ async fn a_missing_name_returns_400_with_its_text() {
         ("internal/ui/node/", m::MISSING_NODE_NAME),
         ("internal/ui/service-topology/", m::MISSING_SERVICE_NAME),
         ("internal/ui/service-topology/web", "Missing service kind"),
-        ("internal/ui/service-topology/web?kind=bogus", "Unsupported service kind \"bogus\""),
+        (
+            "internal/ui/service-topology/web?kind=bogus",
+            "Unsupported service kind \"bogus\"",
+        ),
     ] {
         let found = ask(&api, &format!("GET /v1/{route}"), "").await;
         assert_eq!(found, (400, text.to_owned()), "{route}");
@@ -168,10 +202,19 @@ async fn absent_metadata_is_null_for_nodes_and_empty_in_flat_rows() {
     assert_eq!(ask(&api, "PUT /v1/catalog/register", proxy).await.0, 200);
     let found = json(&api, "/v1/health/connect/web").await;
     let at = |pointer: &str| found.pointer(pointer).cloned();
-    assert_eq!(at("/0/Service/Proxy/Upstreams/0/Datacenter"), Some("".into()));
+    assert_eq!(
+        at("/0/Service/Proxy/Upstreams/0/Datacenter"),
+        Some("".into())
+    );
     assert_eq!(at("/0/Service/Proxy/Expose/Paths/0/ParsedFromCheck"), None);
-    assert_eq!(at("/0/Service/TaggedAddresses/consul-virtual/Address"), Some("240.0.0.1".into()));
-    assert_eq!(at("/0/Service/TaggedAddresses/consul-virtual/Port"), Some(7.into()));
+    assert_eq!(
+        at("/0/Service/TaggedAddresses/consul-virtual/Address"),
+        Some("240.0.0.1".into())
+    );
+    assert_eq!(
+        at("/0/Service/TaggedAddresses/consul-virtual/Port"),
+        Some(7.into())
+    );
 }
 
 #[tokio::test]
@@ -180,16 +223,29 @@ async fn rows_are_sorted_by_name_or_by_distance() {
     for (target, pointer, plain, near) in [
         ("/v1/catalog/nodes", "/Node", "n1 n2 n3", "n1 n3 n2"),
         ("/v1/catalog/service/web", "/Node", "n1 n2 n3", "n1 n3 n2"),
-        ("/v1/health/service/web", "/Node/Node", "n1 n2 n3", "n1 n3 n2"),
+        (
+            "/v1/health/service/web",
+            "/Node/Node",
+            "n1 n2 n3",
+            "n1 n3 n2",
+        ),
         ("/v1/health/checks/web", "/Node", "n1 n2 n3", "n1 n3 n2"),
         ("/v1/health/state/any", "/Node", "n1 n2 n3", "n1 n3 n2"),
         ("/v1/coordinate/nodes", "/Node", "n1 n2 n3", "n1 n2 n3"),
         ("/v1/internal/ui/nodes", "/Node", "n1 n2 n3", "n1 n2 n3"),
     ] {
         assert_eq!(column(&api, target, pointer).await, plain, "{target}");
-        assert_eq!(column(&api, &format!("{target}?near=n1"), pointer).await, near, "{target}");
+        assert_eq!(
+            column(&api, &format!("{target}?near=n1"), pointer).await,
+            near,
+            "{target}"
+        );
         // Without a coordinate of the node, the order does not change.
-        assert_eq!(column(&api, &format!("{target}?near=none"), pointer).await, plain, "{target}");
+        assert_eq!(
+            column(&api, &format!("{target}?near=none"), pointer).await,
+            plain,
+            "{target}"
+        );
     }
     let farthest = column(&api, "/v1/catalog/nodes?near=n2", "/Node").await;
     assert_eq!(farthest, "n2 n3 n1");
@@ -203,27 +259,49 @@ async fn reads_can_be_filtered_by_tag_metadata_health_and_expression() {
         ("/v1/health/service/web?tag=V81", "n2"),
         ("/v1/health/service/web?tag=v81&tag=v80", ""),
         ("/v1/health/service/web?node-meta=rack:a", "n1 n3"),
-        ("/v1/health/service/web?node-meta=rack:a&node-meta=zone:1", "n3"),
-        ("/v1/health/service/web?filter=Checks.Status!=critical", "n1 n3"),
-        ("/v1/health/service/web?filter=not+Service.Port==80&near=n1", "n3 n2"),
+        (
+            "/v1/health/service/web?node-meta=rack:a&node-meta=zone:1",
+            "n3",
+        ),
+        (
+            "/v1/health/service/web?filter=Checks.Status!=critical",
+            "n1 n3",
+        ),
+        (
+            "/v1/health/service/web?filter=not+Service.Port==80&near=n1",
+            "n3 n2",
+        ),
         ("/v1/health/service/web?peer=east", ""),
     ] {
-        assert_eq!(column(&api, target, "/Node/Node").await, expected, "{target}");
+        assert_eq!(
+            column(&api, target, "/Node/Node").await,
+            expected,
+            "{target}"
+        );
     }
     for (target, expected) in [
         ("/v1/health/checks/web?filter=Status==warning", "n3"),
         ("/v1/health/checks/web?node-meta=rack:a", "n1 n3"),
         ("/v1/health/node/n2?filter=Name==c", "n2"),
         ("/v1/health/state/CRITICAL", "n2"),
-        ("/v1/health/state/any?filter=ServiceName==web+and+Node!=n1", "n2 n3"),
+        (
+            "/v1/health/state/any?filter=ServiceName==web+and+Node!=n1",
+            "n2 n3",
+        ),
         ("/v1/catalog/nodes?filter=Meta.rack==a", "n1 n3"),
         ("/v1/internal/ui/nodes?filter=Node==n3", "n3"),
     ] {
         assert_eq!(column(&api, target, "/Node").await, expected, "{target}");
     }
-    assert_eq!(json(&api, "/v1/catalog/services?filter=ServicePort==82").await["web"][0], "v82");
+    assert_eq!(
+        json(&api, "/v1/catalog/services?filter=ServicePort==82").await["web"][0],
+        "v82"
+    );
     let node = json(&api, "/v1/catalog/node/n1?filter=Port==1").await;
-    assert_eq!((&node["Node"]["Node"], &node["Services"]), (&"n1".into(), &serde_json::json!({})));
+    assert_eq!(
+        (&node["Node"]["Node"], &node["Services"]),
+        (&"n1".into(), &serde_json::json!({}))
+    );
     let node = json(&api, "/v1/catalog/node-services/n1?filter=Port==1").await;
     assert_eq!(node["Services"], serde_json::json!([]));
 }
@@ -242,23 +320,48 @@ async fn a_refused_filter_returns_the_reason_and_the_headers_of_a_read() {
         ("catalog/nodes?filter=bogus", why(no_match)),
         ("catalog/nodes?filter=Nope==1", selector("Nope")),
         ("catalog/services?filter=Service==web", selector("Service")),
-        ("catalog/service/web?filter=Service.Port==80", selector("Service")),
-        ("catalog/connect/web?filter=Service.Port==80", selector("Service")),
-        ("catalog/node/n1?filter=ServicePort==80", selector("ServicePort")),
-        ("catalog/node-services/n1?filter=ServicePort==80", selector("ServicePort")),
-        ("health/service/web?filter=ServicePort==80", selector("ServicePort")),
-        ("health/service/web?filter=Service.Port==eighty", why(number)),
+        (
+            "catalog/service/web?filter=Service.Port==80",
+            selector("Service"),
+        ),
+        (
+            "catalog/connect/web?filter=Service.Port==80",
+            selector("Service"),
+        ),
+        (
+            "catalog/node/n1?filter=ServicePort==80",
+            selector("ServicePort"),
+        ),
+        (
+            "catalog/node-services/n1?filter=ServicePort==80",
+            selector("ServicePort"),
+        ),
+        (
+            "health/service/web?filter=ServicePort==80",
+            selector("ServicePort"),
+        ),
+        (
+            "health/service/web?filter=Service.Port==eighty",
+            why(number),
+        ),
         ("health/service/web?filter=Service.ID+is+empty", why(empty)),
         ("health/connect/web?filter=Nope==1", selector("Nope")),
         ("health/checks/web?filter=Service==web", selector("Service")),
         ("health/node/n1?filter=Service==web", selector("Service")),
         ("health/state/any?filter=Service==web", selector("Service")),
         ("internal/ui/nodes?filter=Nope==1", selector("Nope")),
-        ("internal/ui/services?filter=ServiceName==db", selector("ServiceName")),
+        (
+            "internal/ui/services?filter=ServiceName==db",
+            selector("ServiceName"),
+        ),
     ] {
         let reply = send(&api, Method::GET, &format!("/v1/{target}"), b"").await;
         let found = String::from_utf8_lossy(&reply.body).into_owned();
-        assert_eq!((reply.status.as_u16(), found.trim_end()), (500, text.as_str()), "{target}");
+        assert_eq!(
+            (reply.status.as_u16(), found.trim_end()),
+            (500, text.as_str()),
+            "{target}"
+        );
         // A Consul agent answers these from its streaming cache, without these headers.
         let of_view = ["internal", "health/service", "health/connect"];
         if !of_view.iter().any(|prefix| target.starts_with(prefix)) {
@@ -271,21 +374,37 @@ async fn a_refused_filter_returns_the_reason_and_the_headers_of_a_read() {
 async fn reads_have_the_headers_of_a_cache() {
     let api = world().await;
     let cache = |reply: &Reply| {
-        let text =
-            |name: &str| reply.headers.get(name).map(|value| value.to_str().unwrap().to_owned());
+        let text = |name: &str| {
+            reply
+                .headers
+                .get(name)
+                .map(|value| value.to_str().unwrap().to_owned())
+        };
         (text("x-cache"), text("age"))
     };
     let (miss, hit) = (Some("MISS".to_owned()), Some("HIT".to_owned()));
-    for target in ["catalog/services", "catalog/service/web", "health/service/web"] {
+    for target in [
+        "catalog/services",
+        "catalog/service/web",
+        "health/service/web",
+    ] {
         let target = format!("/v1/{target}?cached");
         let first = send(&api, Method::GET, &target, b"").await;
         assert_eq!(cache(&first), (miss.clone(), None), "{target}");
         let again = send(&api, Method::GET, &target, b"").await;
-        assert_eq!(cache(&again), (hit.clone(), Some("0".to_owned())), "{target}");
+        assert_eq!(
+            cache(&again),
+            (hit.clone(), Some("0".to_owned())),
+            "{target}"
+        );
         assert_eq!(first.body, again.body);
     }
     // The cache does not hold these, or the request has no `cached`.
-    for target in ["catalog/nodes?cached", "health/checks/web?cached", "catalog/services"] {
+    for target in [
+        "catalog/nodes?cached",
+        "health/checks/web?cached",
+        "catalog/services",
+    ] {
         let reply = send(&api, Method::GET, &format!("/v1/{target}"), b"").await;
         assert_eq!(cache(&reply), (None, None), "{target}");
     }
@@ -297,15 +416,25 @@ async fn reads_have_the_headers_of_a_cache() {
 #[tokio::test]
 async fn reads_have_the_header_of_their_consistency() {
     let api = world().await;
-    for (options, mode) in [("", "leader"), ("?stale", "stale"), ("?consistent", "consistent")] {
+    for (options, mode) in [
+        ("", "leader"),
+        ("?stale", "stale"),
+        ("?consistent", "consistent"),
+    ] {
         for route in ["catalog/nodes", "catalog/service/web", "health/state/any"] {
             let target = format!("/v1/{route}{options}");
             let reply = send(&api, Method::GET, &target, b"").await;
-            assert_eq!(reply.headers["x-consul-effective-consistency"], mode, "{target}");
+            assert_eq!(
+                reply.headers["x-consul-effective-consistency"], mode,
+                "{target}"
+            );
         }
         let target = format!("/v1/coordinate/nodes{options}");
         let reply = send(&api, Method::GET, &target, b"").await;
-        assert!(!reply.headers.contains_key("x-consul-effective-consistency"), "{target}");
+        assert!(
+            !reply.headers.contains_key("x-consul-effective-consistency"),
+            "{target}"
+        );
     }
 }
 
@@ -319,7 +448,10 @@ async fn the_checks_of_a_service_have_the_index_of_all_checks() {
     assert_eq!(ask(&api, "PUT /v1/catalog/register", other).await.0, 200);
     let all = index(send(&api, Method::GET, "/v1/health/state/any", b"").await);
     assert_ne!(before, all);
-    assert_eq!(index(send(&api, Method::GET, "/v1/health/checks/web", b"").await), all);
+    assert_eq!(
+        index(send(&api, Method::GET, "/v1/health/checks/web", b"").await),
+        all
+    );
 }
 
 #[tokio::test]
@@ -327,14 +459,23 @@ async fn a_server_has_the_same_name_in_datacenters_and_nodes() {
     let api = world().await;
     let found = json(&api, "/v1/coordinate/datacenters").await;
     assert_eq!(found[0]["Coordinates"][0]["Node"], "node1");
-    assert_eq!(column(&api, "/v1/coordinate/node/n2", "/Coord/Vec/0").await, "0.5");
+    assert_eq!(
+        column(&api, "/v1/coordinate/node/n2", "/Coord/Vec/0").await,
+        "0.5"
+    );
 }
 
 /// Source: transcripts/status/paths.txt, exchange 72.
 #[tokio::test]
 async fn an_update_without_a_coordinate_closes_the_connection() {
     let api = world().await;
-    let reply = send(&api, Method::PUT, "/v1/coordinate/update", br#"{"Node":"none"}"#).await;
+    let reply = send(
+        &api,
+        Method::PUT,
+        "/v1/coordinate/update",
+        br#"{"Node":"none"}"#,
+    )
+    .await;
     assert!(reply.hangs_up);
     assert!(!Reply::from(HttpError::new(S::NOT_FOUND, "")).hangs_up);
 }
@@ -360,14 +501,21 @@ async fn a_filter_with_too_many_steps_is_refused_with_the_reason() {
         let filter = format!("{field}%20matches%20`^a{{1000}}`");
         let (status, text) = ask(&api, &format!("GET /v1/{path}?filter={filter}"), "").await;
         assert_eq!(status, 400, "{path}: {text}");
-        assert!(text.starts_with("read takes more than 16777216 steps"), "{path}: {text}");
+        assert!(
+            text.starts_with("read takes more than 16777216 steps"),
+            "{path}: {text}"
+        );
     }
 }
 
 #[tokio::test]
 async fn the_number_of_tags_in_a_read_is_limited() {
     let api = world().await;
-    for path in ["catalog/service/web", "health/service/web", "agent/why/service/web"] {
+    for path in [
+        "catalog/service/web",
+        "health/service/web",
+        "agent/why/service/web",
+    ] {
         for (count, status) in [(64, 200), (65, 400)] {
             let target = format!("GET /v1/{path}?{}", vec!["tag=v80"; count].join("&"));
             assert_eq!(ask(&api, &target, "").await.0, status, "{path}: {count}");
@@ -402,17 +550,29 @@ async fn an_agent_reserves_memory_for_checks_that_it_repeats_for_each_instance()
     let mut changed_api = Api::clone(&agent.api);
     changed_api.budgets.answers = MemoryBudget::new(4 << 20);
     let api = Arc::new(changed_api);
-    let check = format!(r#"{{"Name":"large","Notes":"{}","TTL":"10s"}}"#, "x".repeat(3_000));
-    assert_eq!(ask(&api, "PUT /v1/agent/check/register", &check).await.0, 200);
+    let check = format!(
+        r#"{{"Name":"large","Notes":"{}","TTL":"10s"}}"#,
+        "x".repeat(3_000)
+    );
+    assert_eq!(
+        ask(&api, "PUT /v1/agent/check/register", &check).await.0,
+        200
+    );
     for number in 0..600 {
         let body = format!(r#"{{"ID":"{number}","Name":"s"}}"#);
-        assert_eq!(ask(&api, "PUT /v1/agent/service/register", &body).await.0, 200);
+        assert_eq!(
+            ask(&api, "PUT /v1/agent/service/register", &body).await.0,
+            200
+        );
     }
     for target in ["agent/health/service/name/s", "agent/why/service/s"] {
         let (status, text) = ask(&api, &format!("GET /v1/{target}"), "").await;
         assert_eq!(status, 429, "{target}: {} bytes", text.len());
     }
-    assert_eq!(ask(&api, "GET /v1/agent/health/service/id/1", "").await.0, 503);
+    assert_eq!(
+        ask(&api, "GET /v1/agent/health/service/id/1", "").await.0,
+        503
+    );
     agent.stop().await;
 }
 
@@ -423,7 +583,10 @@ async fn a_client_is_not_slow_while_its_answer_is_made() {
     let mut being_made = api.budgets.answer_reservation(&client(1));
     assert!(being_made.grow_to(ANSWERS_BYTES_MAX));
     tokio::time::advance(SPEED_TIME_MIN * 2).await;
-    assert!(!api.budgets.answer_reservation(&client(2)).grow_to(1), "no client loses its memory");
+    assert!(
+        !api.budgets.answer_reservation(&client(2)).grow_to(1),
+        "no client loses its memory"
+    );
 }
 
 #[tokio::test]
@@ -435,7 +598,11 @@ async fn a_long_answer_counts_until_its_client_has_read_it() {
         r#"{{"Node":"n","Address":"a","Check":{{"CheckID":"c","Name":"c","Output":"{value}"}}}}"#
     );
     assert_eq!(ask(&api, "PUT /v1/catalog/register", &output).await.0, 200);
-    for target in ["/v1/kv/?recurse", "/v1/health/node/n", "/v1/internal/ui/nodes"] {
+    for target in [
+        "/v1/kv/?recurse",
+        "/v1/health/node/n",
+        "/v1/internal/ui/nodes",
+    ] {
         let client = |last| Arc::new(Transfer::new([10, 0, 0, last].into()));
         let mut reply = send(&api, Method::GET, target, b"").await;
         assert!(reply.reserve(&api.budgets.answers, &client(1)).await);
@@ -469,14 +636,24 @@ fn long_requests_are_recognised_by_route_and_parameters() {
         ("/v1/session/renew/", "", false),
         ("/v1/status/leader", "", false),
     ] {
-        let route = ROUTES.iter().find(|route| route.pattern == pattern).unwrap();
-        assert_eq!(route.takes_long(&call(query)), expected, "{pattern}?{query}");
+        let route = ROUTES
+            .iter()
+            .find(|route| route.pattern == pattern)
+            .unwrap();
+        assert_eq!(
+            route.takes_long(&call(query)),
+            expected,
+            "{pattern}?{query}"
+        );
     }
 }
 
 #[tokio::test]
 async fn transactions_that_read_trees_run_on_the_threads_for_long_work() {
-    let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+    let threads = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .build()
+        .unwrap();
     let mut parts = parts();
     parts.long_work.0 = threads.handle().clone();
     let agent = Agent::start_with(parts).await;
@@ -485,9 +662,11 @@ async fn transactions_that_read_trees_run_on_the_threads_for_long_work() {
     assert_eq!(ask(&agent.api, "PUT /v1/kv/small", "v").await.0, 200);
     // Requests that need these threads now fail.
     threads.shutdown_background();
-    for (verb, key, expected) in
-        [("get", "small", 200), ("get", "large", 500), ("get-tree", "small", 500)]
-    {
+    for (verb, key, expected) in [
+        ("get", "small", 200),
+        ("get", "large", 500),
+        ("get-tree", "small", 500),
+    ] {
         for write in ["", r#"{"KV":{"Verb":"set","Key":"a","Value":"eA=="}},"#] {
             let body = format!(r#"[{write}{{"KV":{{"Verb":"{verb}","Key":"{key}"}}}}]"#);
             let (status, text) = ask(&agent.api, "PUT /v1/txn", &body).await;
@@ -498,7 +677,10 @@ async fn transactions_that_read_trees_run_on_the_threads_for_long_work() {
 
 #[tokio::test]
 async fn a_join_resolves_names_on_the_threads_for_long_work() {
-    let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+    let threads = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .build()
+        .unwrap();
     let mut parts = parts();
     parts.long_work.0 = threads.handle().clone();
     let agent = Agent::start_with(parts).await;

@@ -13,23 +13,39 @@ fn patterns_are_unique() {
 
 #[test]
 fn the_compatibility_table_has_each_route_with_its_methods() {
-    let rows =
-        include_str!("../../../../../docs/compat.md").split_once("\n## Endpoints").unwrap().1;
-    let (rows, own) = rows.split_once("\n### Endpoints that Consul does not have").unwrap();
-    let rows = rows.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
+    let rows = include_str!("../../../../../docs/compat.md")
+        .split_once("\n## Endpoints")
+        .unwrap()
+        .1;
+    let (rows, own) = rows
+        .split_once("\n### Endpoints that Consul does not have")
+        .unwrap();
+    let rows = rows
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let shared = rows.flat_map(|(patterns, rest)| {
-        patterns.split("`, `").map(move |pattern| (rest.split('|').next().unwrap(), pattern))
+        patterns
+            .split("`, `")
+            .map(move |pattern| (rest.split('|').next().unwrap(), pattern))
     });
     let own = own.split('`').filter_map(|span| span.rsplit_once(' '));
     let own = own.filter(|(_, pattern)| pattern.starts_with('/'));
     let methods =
         |list: &str| BTreeSet::from_iter(list.split(',').map(|name| name.trim().to_owned()));
-    let listed = shared.chain(own).map(|(list, pattern)| (pattern, methods(list)));
-    let served = ROUTES
-        .iter()
-        .map(|route| (route.pattern, methods(route.allow().trim_start_matches("OPTIONS,"))));
+    let listed = shared
+        .chain(own)
+        .map(|(list, pattern)| (pattern, methods(list)));
+    let served = ROUTES.iter().map(|route| {
+        (
+            route.pattern,
+            methods(route.allow().trim_start_matches("OPTIONS,")),
+        )
+    });
     let (listed, served) = (BTreeSet::from_iter(listed), BTreeSet::from_iter(served));
-    assert_eq!(Vec::from_iter(listed.symmetric_difference(&served)), Vec::<&(_, _)>::new());
+    assert_eq!(
+        Vec::from_iter(listed.symmetric_difference(&served)),
+        Vec::<&(_, _)>::new()
+    );
 }
 
 #[test]
@@ -42,6 +58,10 @@ fn allowed_methods_have_the_order_of_consul() {
         ("/v1/snapshot", "OPTIONS,GET,PUT"),
     ] {
         let route = ROUTES.iter().find(|route| route.pattern == pattern);
-        assert_eq!(route.map(Route::allow).as_deref(), Some(expected), "{pattern}");
+        assert_eq!(
+            route.map(Route::allow).as_deref(),
+            Some(expected),
+            "{pattern}"
+        );
     }
 }

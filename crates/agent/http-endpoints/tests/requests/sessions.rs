@@ -75,24 +75,41 @@ impl Upkeep for LearningCluster {}
 
 #[tokio::test]
 async fn a_session_waits_until_its_agent_is_registered() {
-    let node = NodeRow { node: "node1".into(), address: "10.0.0.1".into(), ..NodeRow::default() };
+    let node = NodeRow {
+        node: "node1".into(),
+        address: "10.0.0.1".into(),
+        ..NodeRow::default()
+    };
     let register = |health: Option<bool>| {
         let checks = health.map(|is_alive| serf_health("node1".into(), is_alive));
         let checks = checks.into_iter().collect();
-        Register { node: node.clone(), skip_node_update: false, service: None, checks }
+        Register {
+            node: node.clone(),
+            skip_node_update: false,
+            service: None,
+            checks,
+        }
     };
     let steps = vec![register(Some(true)), register(Some(false)), register(None)];
     let cluster = Arc::new(LearningCluster(MemoryCluster::new(), Mutex::new(steps)));
     let free = tribune_testkit::free_port();
-    let config = config(&format!("bind_addr = \"127.0.0.1\" ports {{ serf_lan = {free} }}"));
-    let pool = LanPool::open(&config, &Identity::fresh(None)).await.unwrap().into();
+    let config = config(&format!(
+        "bind_addr = \"127.0.0.1\" ports {{ serf_lan = {free} }}"
+    ));
+    let pool = LanPool::open(&config, &Identity::fresh(None))
+        .await
+        .unwrap()
+        .into();
     let mut parts = parts();
     parts.membership.lan = pool;
     let api = Arc::new(Api::new(ROUTES, config, cluster.clone(), None, parts));
     // Nobody registers these.
     for (body, why) in [
         (r#"{"Node": "stranger"}"#, "Missing node registration"),
-        (r#"{"Node": "stranger", "Checks": ["web"]}"#, "Missing node registration"),
+        (
+            r#"{"Node": "stranger", "Checks": ["web"]}"#,
+            "Missing node registration",
+        ),
     ] {
         let (status, text) = ask(&api, "PUT /v1/session/create", body).await;
         assert_eq!((status, text), (500, format!("apply failed: {why}")));
@@ -153,11 +170,26 @@ async fn absent_empty_and_null_lists_of_checks_differ() {
 async fn errors_have_the_texts_of_consul() {
     let api = api("");
     for (body, text) in [
-        (r#"{"TTL":"1s"}"#, "Invalid Session TTL '1000000000', must be between [10s=24h0m0s]"),
-        (r#"{"TTL":"25h"}"#, "Invalid Session TTL '90000000000000', must be between [10s=24h0m0s]"),
-        (r#"{"TTL":"abc"}"#, "Session TTL 'abc' invalid: time: invalid duration \"abc\""),
-        (r#"{"Behavior":"explode","TTL":"x"}"#, "Invalid Behavior setting 'explode'"),
-        (r#"{"Behavior":"explode","Node":""}"#, messages::SESSION_MUST_PROVIDE_NODE),
+        (
+            r#"{"TTL":"1s"}"#,
+            "Invalid Session TTL '1000000000', must be between [10s=24h0m0s]",
+        ),
+        (
+            r#"{"TTL":"25h"}"#,
+            "Invalid Session TTL '90000000000000', must be between [10s=24h0m0s]",
+        ),
+        (
+            r#"{"TTL":"abc"}"#,
+            "Session TTL 'abc' invalid: time: invalid duration \"abc\"",
+        ),
+        (
+            r#"{"Behavior":"explode","TTL":"x"}"#,
+            "Invalid Behavior setting 'explode'",
+        ),
+        (
+            r#"{"Behavior":"explode","Node":""}"#,
+            messages::SESSION_MUST_PROVIDE_NODE,
+        ),
     ] {
         let refusal = ask(&api, "PUT /v1/session/create", body).await;
         assert_eq!(refusal, (500, text.to_owned()), "{body}");
@@ -166,7 +198,10 @@ async fn errors_have_the_texts_of_consul() {
 
 #[tokio::test]
 async fn a_negative_lock_delay_becomes_zero_and_a_ttl_of_zero_means_none() {
-    for (body, nanos) in [(r#"{"LockDelay":"61s"}"#, 61_000_000_000), (r#"{"LockDelay":-1}"#, 0)] {
+    for (body, nanos) in [
+        (r#"{"LockDelay":"61s"}"#, 61_000_000_000),
+        (r#"{"LockDelay":-1}"#, 0),
+    ] {
         assert_eq!(created(body).await.lock_delay_ns, nanos, "{body}");
     }
     assert_eq!(created(r#"{"TTL":"0s"}"#).await.ttl_ms, 0);

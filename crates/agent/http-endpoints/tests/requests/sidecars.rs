@@ -53,7 +53,12 @@ async fn mesh_in(cluster: MemoryCluster) -> Arc<Api> {
     register(&api, json!({ "ID": "db-1", "Service": "db" }), "passing").await;
     register(&api, second, "passing").await;
     register(&api, json!({ "ID": "web", "Service": "web" }), "passing").await;
-    register(&api, json!({ "ID": "plain", "Service": "plain" }), "passing").await;
+    register(
+        &api,
+        json!({ "ID": "plain", "Service": "plain" }),
+        "passing",
+    )
+    .await;
     register_sidecar(&api, "db-1", &[], "passing").await;
     register_sidecar(&api, "db-2", &[], "critical").await;
     register_sidecar(&api, "web", &["db"], "passing").await;
@@ -69,7 +74,11 @@ async fn get(api: &Arc<Api>, path: &str) -> Value {
 
 /// One field of each row.
 fn column(rows: &Value, name: &str) -> Value {
-    rows.as_array().unwrap().iter().map(|row| row[name].clone()).collect()
+    rows.as_array()
+        .unwrap()
+        .iter()
+        .map(|row| row[name].clone())
+        .collect()
 }
 
 #[tokio::test]
@@ -77,14 +86,26 @@ async fn a_folded_list_shows_sidecars_in_the_rows_of_their_services() {
     let api = mesh().await;
     assert_eq!(get(&api, "list/services").await["Total"], 6);
     let page = get(&api, "list/services?fold").await;
-    assert_eq!(column(&page["Rows"], "Name"), json!(["gone-proxy", "db", "plain", "web"]));
-    assert_eq!(page["Counts"], json!({ "Passing": 2, "Warning": 1, "Critical": 1 }));
-    let (db, one_of_two) = (&page["Rows"][1], json!({ "Passing": 1, "Warning": 0, "Critical": 1 }));
+    assert_eq!(
+        column(&page["Rows"], "Name"),
+        json!(["gone-proxy", "db", "plain", "web"])
+    );
+    assert_eq!(
+        page["Counts"],
+        json!({ "Passing": 2, "Warning": 1, "Critical": 1 })
+    );
+    let (db, one_of_two) = (
+        &page["Rows"][1],
+        json!({ "Passing": 1, "Warning": 0, "Critical": 1 }),
+    );
     assert_eq!([&db["Instances"], &db["Sidecars"]], [&one_of_two; 2]);
     assert_eq!(db["Problem"]["ServiceID"], "db-2-proxy");
     assert_eq!(page["Rows"][2].get("Sidecars"), None);
     for narrowed in ["search=db", "service=db", "node=n&status=warning"] {
-        assert_eq!(get(&api, &format!("list/services?fold&{narrowed}")).await["Rows"], json!([db]));
+        assert_eq!(
+            get(&api, &format!("list/services?fold&{narrowed}")).await["Rows"],
+            json!([db])
+        );
     }
 }
 
@@ -93,7 +114,14 @@ async fn why_service_has_the_details_and_the_sidecar_of_each_instance() {
     let api = mesh().await;
     let instances = &get(&api, "agent/why/service/db?fold").await["Instances"];
     let second = &instances[1];
-    assert_eq!([&second["Meta"]["version"], &second["Region"], &second["Zone"]], ["2", "eu", "a"]);
+    assert_eq!(
+        [
+            &second["Meta"]["version"],
+            &second["Region"],
+            &second["Zone"]
+        ],
+        ["2", "eu", "a"]
+    );
     assert_eq!(second["Weights"], json!({ "Passing": 7, "Warning": 1 }));
     let sidecars = json!([
         { "ID": "db-1-proxy", "Service": "db-proxy", "Status": "passing", "Port": 21000 },
@@ -101,10 +129,19 @@ async fn why_service_has_the_details_and_the_sidecar_of_each_instance() {
           "Output": "refused" },
     ]);
     assert_eq!(column(instances, "Sidecar"), sidecars);
-    assert_eq!(get(&api, "agent/why/service/db").await["Instances"][1].get("Sidecar"), None);
-    assert_eq!(get(&api, "agent/why/service/db?fold&limit=1").await["Instances"], json!([second]));
+    assert_eq!(
+        get(&api, "agent/why/service/db").await["Instances"][1].get("Sidecar"),
+        None
+    );
+    assert_eq!(
+        get(&api, "agent/why/service/db?fold&limit=1").await["Instances"],
+        json!([second])
+    );
     let proxy = &get(&api, "agent/why/service/web-proxy?fold").await["Instances"][0];
-    assert_eq!([&proxy["Kind"], &proxy["SidecarOf"]], ["connect-proxy", "web"]);
+    assert_eq!(
+        [&proxy["Kind"], &proxy["SidecarOf"]],
+        ["connect-proxy", "web"]
+    );
 }
 
 #[tokio::test]
@@ -114,9 +151,17 @@ async fn a_sidecar_is_not_blamed_for_the_state_that_its_alias_repeats() {
     let alias =
         json!({ "Name": "a", "ServiceID": "web-proxy", "Type": "alias", "Status": "warning" });
     let body = json!({ "Node": "n", "Address": "10.0.0.1", "Check": alias });
-    assert_eq!(ask(&api, "PUT /v1/catalog/register", &body.to_string()).await.0, 200);
+    assert_eq!(
+        ask(&api, "PUT /v1/catalog/register", &body.to_string())
+            .await
+            .0,
+        200
+    );
     let row = &get(&api, "list/services?fold&service=web").await["Rows"][0];
-    assert_eq!([&row["Instances"]["Warning"], &row["Sidecars"]["Passing"]], [1, 1]);
+    assert_eq!(
+        [&row["Instances"]["Warning"], &row["Sidecars"]["Passing"]],
+        [1, 1]
+    );
     let why = get(&api, "agent/why/service/web?fold").await;
     assert_eq!(why["Instances"][0]["Sidecar"]["Status"], "passing");
 }
@@ -126,7 +171,11 @@ async fn the_index_of_a_folded_service_moves_with_its_sidecars() {
     let api = mesh().await;
     let index = async || {
         let reply = send(&api, Method::GET, "/v1/agent/why/service/db?fold", b"").await;
-        reply.headers[INDEX].to_str().unwrap().parse::<u64>().unwrap()
+        reply.headers[INDEX]
+            .to_str()
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
     };
     let before = index().await;
     register_sidecar(&api, "db-2", &[], "passing").await;
@@ -137,19 +186,33 @@ async fn the_index_of_a_folded_service_moves_with_its_sidecars() {
 async fn the_topology_has_the_summaries_of_the_neighbours() {
     let api = mesh().await;
     let all = get(&api, "internal/ui/services").await;
-    let summary = |name: &str| all.as_array().unwrap().iter().find(|row| row["Name"] == name);
+    let summary = |name: &str| {
+        all.as_array()
+            .unwrap()
+            .iter()
+            .find(|row| row["Name"] == name)
+    };
     for (name, upstreams, downstreams) in [
         ("web", json!([summary("db")]), json!([])),
         ("db", json!([]), json!([summary("web")])),
         ("plain", json!([]), json!([])),
     ] {
         let topology = get(&api, &format!("internal/ui/service-topology/{name}?kind=")).await;
-        assert_eq!([&topology["Upstreams"], &topology["Downstreams"]], [&upstreams, &downstreams]);
+        assert_eq!(
+            [&topology["Upstreams"], &topology["Downstreams"]],
+            [&upstreams, &downstreams]
+        );
     }
 }
 
 fn is_neighbourhood(query: &Query) -> bool {
-    matches!(query, Query::Catalog(CatalogQuery { what: Catalog::Neighbourhood(_), .. }))
+    matches!(
+        query,
+        Query::Catalog(CatalogQuery {
+            what: Catalog::Neighbourhood(_),
+            ..
+        })
+    )
 }
 
 #[tokio::test]
@@ -167,9 +230,15 @@ async fn the_pages_of_a_service_need_the_whole_catalog_only_from_an_earlier_serv
         |query| is_neighbourhood(query).then_some(ClusterError::AnswerTooLong),
     ];
     let new = mesh_that_refuses(refusals[0]).await;
-    let earlier = [mesh_that_refuses(refusals[1]).await, mesh_that_refuses(refusals[2]).await];
+    let earlier = [
+        mesh_that_refuses(refusals[1]).await,
+        mesh_that_refuses(refusals[2]).await,
+    ];
     assert_eq!(
-        column(&get(&new, "connect/traffic?service=web").await["Pairs"], "Source"),
+        column(
+            &get(&new, "connect/traffic?service=web").await["Pairs"],
+            "Source"
+        ),
         json!(["plain", "web"])
     );
     for name in ["web", "DB", "plain", "gone", "db-proxy", "absent"] {
@@ -194,6 +263,11 @@ async fn the_topology_is_as_old_as_its_oldest_part() {
         SharedAnswer::of_server(answer, contact)
     };
     let path = "/v1/internal/ui/service-topology/web?kind=&stale";
-    let headers = send(&mesh_in(cluster).await, Method::GET, path, b"").await.headers;
-    assert_eq!([&headers[INDEX], &headers["x-consul-lastcontact"]], ["3", "9000"]);
+    let headers = send(&mesh_in(cluster).await, Method::GET, path, b"")
+        .await
+        .headers;
+    assert_eq!(
+        [&headers[INDEX], &headers["x-consul-lastcontact"]],
+        ["3", "9000"]
+    );
 }

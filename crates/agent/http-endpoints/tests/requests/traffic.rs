@@ -15,8 +15,14 @@ use super::scripted::ScriptedCluster;
 /// The pair in the response, if the leader knows only these calls and there is no intention.
 async fn shown_pair(calls: PairCalls, default: Verdict) -> Value {
     let denies_by_default = default == Verdict::Deny;
-    let status = MeshOutcome::Status { denies_by_default, rotation_spread: Duration::ZERO };
-    let list = PairList { pairs: vec![calls], ..PairList::default() };
+    let status = MeshOutcome::Status {
+        denies_by_default,
+        rotation_spread: Duration::ZERO,
+    };
+    let list = PairList {
+        pairs: vec![calls],
+        ..PairList::default()
+    };
     let cluster = ScriptedCluster {
         on_call: Box::new(move |_| Ok(CallOutcome::Mesh(status.clone()))),
         on_signal: SignalOutcome::Calls(Box::new(list)),
@@ -33,15 +39,26 @@ async fn the_failures_of_an_earlier_proxy_get_their_true_cause() {
     use FailureCause::{ApplicationDown, Broken, ErrorResponses};
     for (reported, p50_us, verdict, expected) in [
         (ErrorResponses, None, Verdict::Allow, Some(ApplicationDown)),
-        (ErrorResponses, Some(100), Verdict::Allow, Some(ErrorResponses)),
+        (
+            ErrorResponses,
+            Some(100),
+            Verdict::Allow,
+            Some(ErrorResponses),
+        ),
         (Broken, None, Verdict::Allow, Some(Broken)),
         (Broken, None, Verdict::Deny, None),
     ] {
         let calls = PairCalls {
             source: "web".to_owned(),
             destination: "db".to_owned(),
-            minute: CallSummary { p50_us, ..CallSummary::default() },
-            failing: Some(Failing { since_ms: 1, cause: reported }),
+            minute: CallSummary {
+                p50_us,
+                ..CallSummary::default()
+            },
+            failing: Some(Failing {
+                since_ms: 1,
+                cause: reported,
+            }),
             ..PairCalls::default()
         };
         let pair = shown_pair(calls, verdict).await;

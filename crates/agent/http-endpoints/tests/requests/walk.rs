@@ -153,7 +153,12 @@ async fn walk(rest: &str, query: &str, body: &[u8]) {
     let mut tasks = JoinSet::new();
     let agent = Agent::start_with(parts(&mut tasks)).await;
     let service = r#"{"Name":"web","Port":1,"Check":{"TTL":"1m"}}"#;
-    assert_eq!(ask(&agent.api, "PUT /v1/agent/service/register", service).await.0, 200);
+    assert_eq!(
+        ask(&agent.api, "PUT /v1/agent/service/register", service)
+            .await
+            .0,
+        200
+    );
     let json = Some(HeaderValue::from_static("application/json"));
     for route in ROUTES {
         let target = format!("{}?{query}", path(route, rest));
@@ -172,7 +177,11 @@ async fn walk(rest: &str, query: &str, body: &[u8]) {
             let sent = target.len() + body.len();
             let is_short = reply.body.len() <= 1024 + 8 * sent;
             let is_error = !status.is_success() && reply.headers.get(CONTENT_TYPE) != json.as_ref();
-            assert!(!is_error || is_short, "{request}: {status} {:?}", reply.body);
+            assert!(
+                !is_error || is_short,
+                "{request}: {status} {:?}",
+                reply.body
+            );
         }
     }
     agent.stop().await;

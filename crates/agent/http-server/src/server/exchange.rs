@@ -45,21 +45,31 @@ fn refusal(request: &Request<Incoming>) -> Option<Response<ReplyBody>> {
         !codings.next().is_none_or(is_chunked) || codings.next().is_some()
     };
     let (status, text) = if headers.get_all(HOST).iter().nth(1).is_some() {
-        (StatusCode::BAD_REQUEST, "the request has more than one Host header\n")
+        (
+            StatusCode::BAD_REQUEST,
+            "the request has more than one Host header\n",
+        )
     } else if !request.body().is_end_stream() && has_other_coding() {
-        (StatusCode::NOT_IMPLEMENTED, "the request has a transfer coding other than chunked\n")
+        (
+            StatusCode::NOT_IMPLEMENTED,
+            "the request has a transfer coding other than chunked\n",
+        )
     } else {
         return None;
     };
     let mut response = Reply::bytes(status, TYPE_TEXT, text.into()).into_response();
-    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+        .headers_mut()
+        .insert(CONNECTION, HeaderValue::from_static("close"));
     Some(response)
 }
 
 /// hyper takes any other body at once.
 fn until_end(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
     transfer.set_awaits_answer(matches!(body, Either::Right(_)));
-    let Either::Right(parts) = body else { return body };
+    let Either::Right(parts) = body else {
+        return body;
+    };
     let open = OpenStream(transfer);
     let parts = parts.map_err(move |error| {
         let _held = &open;

@@ -100,7 +100,13 @@ pub struct Server<S> {
 impl<S: Service> Server<S> {
     pub fn new(service: Arc<S>, limits: ServerLimits, shutdown: CancellationToken) -> Arc<Self> {
         let heads = MemoryBudget::new(HEADS_BYTES_MAX);
-        Arc::new(Server { service, limits, clients: Arc::default(), heads, shutdown })
+        Arc::new(Server {
+            service,
+            limits,
+            clients: Arc::default(),
+            heads,
+            shutdown,
+        })
     }
 
     /// Serves `listener` until the shutdown token is cancelled.
@@ -133,7 +139,10 @@ impl<S: Service> Server<S> {
     /// The steps before the connection is idle are boxed: an idle one should not hold their memory.
     pub async fn connection(self: Arc<Self>, socket: Socket, tls: Option<Tls>, client: SocketAddr) {
         let per_client_max = self.service.connections_per_client_max();
-        let _slot = match self.clients.take(client.ip(), per_client_max, &self.limits.connections) {
+        let _slot = match self
+            .clients
+            .take(client.ip(), per_client_max, &self.limits.connections)
+        {
             Ok(slot) => slot,
             // A client that expects TLS could not read the answer.
             Err(_) if tls.is_some() => return,
@@ -202,7 +211,9 @@ impl<S: Service> Server<S> {
         let (service, in_request) = (self.service.clone(), transfer.clone());
         let handler = service_fn(move |request| exchange::answer(&service, &in_request, request));
         let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
+        builder
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEAD_TIME_MAX);
         builder.max_header_size(header_bytes_max);
         builder.max_buf_size(header_bytes_max.saturating_add(HEADER_BYTES_FLOOR));
         let mut connection = builder.serve_connection(io, handler);

@@ -33,7 +33,11 @@ impl Wake for Wakeups {
 /// Runs a future to its end. It must stay in the task that first polls it.
 pub async fn run<F: Future + Unpin>(mut future: F) -> F::Output {
     let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-    let wakeups = Arc::new(Wakeups { task, is_polling: false.into(), is_woken: false.into() });
+    let wakeups = Arc::new(Wakeups {
+        task,
+        is_polling: false.into(),
+        is_woken: false.into(),
+    });
     let waker = Waker::from(wakeups.clone());
     poll_fn(|_| {
         for _ in 0..POLLS_MAX {

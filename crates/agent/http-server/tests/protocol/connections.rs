@@ -33,7 +33,10 @@ struct Echo {
 
 impl Default for Echo {
     fn default() -> Echo {
-        Echo { bodies: MemoryBudget::new(BODIES_BYTES_MAX), connections_per_client_max: 0 }
+        Echo {
+            bodies: MemoryBudget::new(BODIES_BYTES_MAX),
+            connections_per_client_max: 0,
+        }
     }
 }
 
@@ -86,7 +89,9 @@ impl Echo {
             let parks = path == "/park";
             let bodies = self.bodies.clone();
             let body = IncomingBody::new(request.into_body(), false, bodies, transfer);
-            let read = RequestBody::Incoming(body.clone()).read(BODY_BYTES_MAX, too_large).await;
+            let read = RequestBody::Incoming(body.clone())
+                .read(BODY_BYTES_MAX, too_large)
+                .await;
             if parks {
                 drop(read);
                 std::future::pending::<()>().await;
@@ -97,7 +102,10 @@ impl Echo {
                 Err(error) => Reply::text(error.status(), error.to_string()).into_response(),
             });
         }
-        let whole = request.uri().path_and_query().map_or(path, |target| target.as_str());
+        let whole = request
+            .uri()
+            .path_and_query()
+            .map_or(path, |target| target.as_str());
         Ok(response(whole.to_owned()))
     }
 }
@@ -144,8 +152,15 @@ async fn a_connection_serves_several_requests() {
     let (address, shutdown) = started(default_limits()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     for path in ["/a", "/b"] {
-        let text = answer(&mut stream, &format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n")).await;
-        assert!(text.starts_with("HTTP/1.1 200") && text.ends_with(path), "{text}");
+        let text = answer(
+            &mut stream,
+            &format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n"),
+        )
+        .await;
+        assert!(
+            text.starts_with("HTTP/1.1 200") && text.ends_with(path),
+            "{text}"
+        );
     }
     shutdown.cancel();
 }
@@ -153,19 +168,31 @@ async fn a_connection_serves_several_requests() {
 #[tokio::test]
 async fn no_target_of_a_connection_needs_to_be_escaped() {
     let (address, shutdown) = started(default_limits()).await;
-    for (target, seen) in
-        [("/a?f=b>\"1\"", "/a?f=b%3E%221%22"), ("/a?f=b", "/a?f=b"), ("/<", "/%3C")]
-    {
+    for (target, seen) in [
+        ("/a?f=b>\"1\"", "/a?f=b%3E%221%22"),
+        ("/a?f=b", "/a?f=b"),
+        ("/<", "/%3C"),
+    ] {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let text = answer(&mut stream, &format!("GET {target} HTTP/1.1\r\nHost: x\r\n\r\n")).await;
-        assert!(text.starts_with("HTTP/1.1 200") && text.ends_with(seen), "{text}");
+        let text = answer(
+            &mut stream,
+            &format!("GET {target} HTTP/1.1\r\nHost: x\r\n\r\n"),
+        )
+        .await;
+        assert!(
+            text.starts_with("HTTP/1.1 200") && text.ends_with(seen),
+            "{text}"
+        );
         let next = answer(&mut stream, "GET /<#{ HTTP/1.1\r\nHost: x\r\n\r\n").await;
         assert!(next.ends_with("/%3C%23%7B"), "{next}");
     }
     // Escaped, it is longer than what is read at once.
     let mut stream = TcpStream::connect(address).await.unwrap();
     let long = format!("/?{}", ">".repeat(20_000));
-    stream.write_all(format!("GET {long} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).await.unwrap();
+    stream
+        .write_all(format!("GET {long} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes())
+        .await
+        .unwrap();
     let mut text = String::new();
     while !text.ends_with(&"%3E".repeat(20_000)) {
         let mut part = vec![0; 4096];
@@ -180,17 +207,27 @@ async fn no_target_of_a_connection_needs_to_be_escaped() {
 async fn a_service_can_hang_up_without_an_answer() {
     let (address, shutdown) = started(default_limits()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
-    assert_eq!(answer(&mut stream, "GET /hang-up HTTP/1.1\r\nHost: x\r\n\r\n").await, "");
+    assert_eq!(
+        answer(&mut stream, "GET /hang-up HTTP/1.1\r\nHost: x\r\n\r\n").await,
+        ""
+    );
     shutdown.cancel();
 }
 
 #[tokio::test]
 async fn a_connection_above_the_limit_gets_429_until_another_closes() {
-    let echo = Echo { connections_per_client_max: 1, ..Echo::default() };
+    let echo = Echo {
+        connections_per_client_max: 1,
+        ..Echo::default()
+    };
     let (address, shutdown) = started_with(echo, default_limits()).await;
     let request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
     let mut first = TcpStream::connect(address).await.unwrap();
-    assert!(answer(&mut first, request).await.starts_with("HTTP/1.1 200"));
+    assert!(
+        answer(&mut first, request)
+            .await
+            .starts_with("HTTP/1.1 200")
+    );
     let mut second = TcpStream::connect(address).await.unwrap();
     assert!(answer(&mut second, "").await.starts_with("HTTP/1.1 429"));
     drop(first);
@@ -202,18 +239,27 @@ async fn a_connection_above_the_limit_gets_429_until_another_closes() {
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(5), freed).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(5), freed)
+        .await
+        .unwrap();
     shutdown.cancel();
 }
 
 #[tokio::test]
 async fn a_head_above_the_limit_is_refused() {
-    let limits = ServerLimits { header_bytes_max: 8192, ..default_limits() };
+    let limits = ServerLimits {
+        header_bytes_max: 8192,
+        ..default_limits()
+    };
     let (address, shutdown) = started(limits).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     let long = "x".repeat(9000);
     let request = format!("GET /a HTTP/1.1\r\nHost: x\r\nLong: {long}\r\n\r\n");
-    assert!(answer(&mut stream, &request).await.starts_with("HTTP/1.1 431"));
+    assert!(
+        answer(&mut stream, &request)
+            .await
+            .starts_with("HTTP/1.1 431")
+    );
     shutdown.cancel();
 }
 
@@ -232,7 +278,11 @@ async fn a_unix_socket_is_served_like_a_port() {
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path).unwrap();
     let shutdown = CancellationToken::new();
-    let server = Server::new(Arc::new(Echo::default()), default_limits(), shutdown.clone());
+    let server = Server::new(
+        Arc::new(Echo::default()),
+        default_limits(),
+        shutdown.clone(),
+    );
     tokio::spawn(server.run(Listener::Unix(listener)));
     let mut stream = UnixStream::connect(&path).await.unwrap();
     let ask = "GET /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
@@ -240,7 +290,10 @@ async fn a_unix_socket_is_served_like_a_port() {
     let mut text = String::new();
     stream.read_to_string(&mut text).await.unwrap();
     let _ = std::fs::remove_file(&path);
-    assert!(text.starts_with("HTTP/1.1 200") && text.ends_with("/a"), "{text}");
+    assert!(
+        text.starts_with("HTTP/1.1 200") && text.ends_with("/a"),
+        "{text}"
+    );
     shutdown.cancel();
 }
 
@@ -253,7 +306,10 @@ fn piped_to(echo: Arc<Echo>, bytes: usize) -> (DuplexStream, tokio::task::JoinHa
     let (near, far) = tokio::io::duplex(bytes);
     let server = Server::new(echo, default_limits(), CancellationToken::new());
     let client = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
-    (near, tokio::spawn(async move { server.keep(Pipe(far), client, None).await }))
+    (
+        near,
+        tokio::spawn(async move { server.keep(Pipe(far), client, None).await }),
+    )
 }
 
 async fn rest_of(stream: &mut DuplexStream) -> String {
@@ -266,18 +322,31 @@ const GET: &str = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
 
 #[tokio::test(start_paused = true)]
 async fn an_incomplete_head_times_out_also_after_another_request() {
-    for before in ["", GET, "PUT /b HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nok"] {
+    for before in [
+        "",
+        GET,
+        "PUT /b HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nok",
+    ] {
         let (mut stream, _ended) = piped(4096);
-        stream.write_all(format!("{before}GET /next HTTP").as_bytes()).await.unwrap();
+        stream
+            .write_all(format!("{before}GET /next HTTP").as_bytes())
+            .await
+            .unwrap();
         let start = Instant::now();
         let text = rest_of(&mut stream).await;
         // After another request, the time starts only once the connection has been idle for as
         // long.
         let times = if before.is_empty() { 1 } else { 2 };
         assert_eq!(start.elapsed(), HEAD_TIME_MAX * times, "{before}");
-        assert_eq!(text.matches("HTTP/1.1 200").count(), usize::from(!before.is_empty()));
+        assert_eq!(
+            text.matches("HTTP/1.1 200").count(),
+            usize::from(!before.is_empty())
+        );
         assert!(text.contains("HTTP/1.1 408 Request Timeout"), "{text}");
-        assert!(text.ends_with("within 10 seconds of the first byte\n"), "{text}");
+        assert!(
+            text.ends_with("within 10 seconds of the first byte\n"),
+            "{text}"
+        );
     }
 }
 
@@ -292,11 +361,17 @@ async fn read_until(stream: &mut DuplexStream, answers: &mut Vec<u8>, text: &[u8
 #[tokio::test(start_paused = true)]
 async fn bodies_arrive_unchanged_in_any_two_parts() {
     let body = "{\"a\": \"b\"}\r\n\r\nGET /<{\"x\"}> HTTP/1.1\r\n\r\nPUT /{|} HTTP/1.1\r\n";
-    let length = format!("PUT /body HTTP/1.1\r\nContent-Length: {}\r\n\r\n", body.len());
+    let length = format!(
+        "PUT /body HTTP/1.1\r\nContent-Length: {}\r\n\r\n",
+        body.len()
+    );
     let chunked = "PUT /body HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
     let (first, second) = body.split_at(15);
-    let chunks =
-        format!("{:x}\r\n{first}\r\n{:x}\r\n{second}\r\n0\r\n\r\n", first.len(), second.len());
+    let chunks = format!(
+        "{:x}\r\n{first}\r\n{:x}\r\n{second}\r\n0\r\n\r\n",
+        first.len(),
+        second.len()
+    );
     for (head, sent) in [(length.as_str(), body), (chunked, chunks.as_str())] {
         for cut in 0..=sent.len() {
             let (mut stream, _ended) = piped(1 << 16);
@@ -340,19 +415,37 @@ async fn stalled_uploads_lose_their_memory_to_others_of_the_same_address() {
         stream.read_exact(&mut answer).await.unwrap();
         assert!(answer.starts_with(b"HTTP/1.1 200"));
     }
-    assert!(start.elapsed() <= Duration::from_secs(1), "{:?}", start.elapsed());
+    assert!(
+        start.elapsed() <= Duration::from_secs(1),
+        "{:?}",
+        start.elapsed()
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_long_body_counts_until_its_request_is_answered() {
-    let echo = Arc::new(Echo { bodies: MemoryBudget::new(BODY_BYTES_MAX), ..Echo::default() });
+    let echo = Arc::new(Echo {
+        bodies: MemoryBudget::new(BODY_BYTES_MAX),
+        ..Echo::default()
+    });
     let body = vec![b'x'; BODY_BYTES_MAX];
     let (mut parked, _) = piped_to(echo.clone(), 1 << 20);
     let head = |path| format!("PUT {path} HTTP/1.1\r\nContent-Length: {BODY_BYTES_MAX}\r\n\r\n");
-    parked.write_all(&[head("/park").as_bytes(), &body].concat()).await.unwrap();
+    parked
+        .write_all(&[head("/park").as_bytes(), &body].concat())
+        .await
+        .unwrap();
     let (mut other, _) = piped_to(echo, 1 << 20);
-    other.write_all(&[head("/body").as_bytes(), &body].concat()).await.unwrap();
-    read_until(&mut other, &mut Vec::new(), b"too many large request bodies").await;
+    other
+        .write_all(&[head("/body").as_bytes(), &body].concat())
+        .await
+        .unwrap();
+    read_until(
+        &mut other,
+        &mut Vec::new(),
+        b"too many large request bodies",
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -384,7 +477,10 @@ async fn a_stream_with_long_pauses_does_not_time_out() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_does_not_read_its_answer_is_disconnected() {
     let (mut stream, ended) = piped(1024);
-    stream.write_all(b"GET /bytes/1000000 HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+    stream
+        .write_all(b"GET /bytes/1000000 HTTP/1.1\r\nHost: x\r\n\r\n")
+        .await
+        .unwrap();
     let start = Instant::now();
     ended.await.unwrap();
     assert_eq!(start.elapsed(), WRITE_STALL_MAX);
@@ -394,7 +490,10 @@ async fn a_client_that_does_not_read_its_answer_is_disconnected() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_reads_slowly_gets_its_answer() {
     let (mut stream, _ended) = piped(1 << 16);
-    stream.write_all(b"GET /bytes/1000000 HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+    stream
+        .write_all(b"GET /bytes/1000000 HTTP/1.1\r\nHost: x\r\n\r\n")
+        .await
+        .unwrap();
     let (mut bytes, mut buffer) = (0, vec![0; 1 << 16]);
     while bytes < 1_000_000 {
         tokio::time::advance(WRITE_STALL_MAX / 2).await;
@@ -407,7 +506,10 @@ async fn a_client_that_reads_slowly_gets_its_answer() {
 #[tokio::test(start_paused = true)]
 async fn pipelined_requests_are_not_read_while_a_request_waits() {
     let (mut stream, _ended) = piped(1024);
-    stream.write_all(b"GET /park HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+    stream
+        .write_all(b"GET /park HTTP/1.1\r\nHost: x\r\n\r\n")
+        .await
+        .unwrap();
     let flood = async {
         let mut sent = 0;
         while let Ok(()) = stream.write_all(GET.as_bytes()).await {
@@ -415,7 +517,11 @@ async fn pipelined_requests_are_not_read_while_a_request_waits() {
             assert!(sent < 256 << 10, "the server reads without a limit");
         }
     };
-    assert!(tokio::time::timeout(Duration::from_secs(60), flood).await.is_err());
+    assert!(
+        tokio::time::timeout(Duration::from_secs(60), flood)
+            .await
+            .is_err()
+    );
 }
 
 /// The most bytes of an idle connection besides its socket.
@@ -449,7 +555,10 @@ async fn a_client_that_closes_its_side_gets_its_answer_unless_its_query_blocks()
             .unwrap();
         stream.shutdown().await.unwrap();
         let answer = rest_of(&mut stream).await;
-        assert!(answer.ends_with(expected) && answer.is_empty() == expected.is_empty(), "{target}");
+        assert!(
+            answer.ends_with(expected) && answer.is_empty() == expected.is_empty(),
+            "{target}"
+        );
         assert!(answer.len() > 90_000 || expected != "xxxx");
         ended.await.unwrap();
         assert_eq!(began.elapsed().as_secs(), seconds, "{target}");
@@ -460,13 +569,20 @@ async fn a_client_that_closes_its_side_gets_its_answer_unless_its_query_blocks()
 async fn a_request_that_could_be_misread_reaches_no_handler() {
     for (headers, status) in [
         ("Transfer-Encoding: gzip, chunked", "501"),
-        ("Transfer-Encoding: gzip\r\nTransfer-Encoding: chunked", "501"),
+        (
+            "Transfer-Encoding: gzip\r\nTransfer-Encoding: chunked",
+            "501",
+        ),
         ("Transfer-Encoding: chunked\r\nHost: other", "400"),
     ] {
         let (mut stream, _ended) = piped(1024);
         let request =
             format!("PUT /body HTTP/1.1\r\nHost: x\r\n{headers}\r\n\r\n1\r\na\r\n0\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        assert_eq!(rest_of(&mut stream).await.get(9..12), Some(status), "{headers}");
+        assert_eq!(
+            rest_of(&mut stream).await.get(9..12),
+            Some(status),
+            "{headers}"
+        );
     }
 }

@@ -45,7 +45,10 @@ fn early_client(to: SocketAddr, root: CertificateDer<'static>) {
 /// The client sends nothing, then a byte, then the end.
 async fn check_bytes_came(mut client: impl AsyncWrite + Unpin, socket: Socket) {
     let moment = Duration::from_millis(20);
-    assert!(timeout(moment, socket.bytes_came()).await.is_err(), "nothing came");
+    assert!(
+        timeout(moment, socket.bytes_came()).await.is_err(),
+        "nothing came"
+    );
     client.write_all(b"G").await.unwrap();
     assert!(socket.bytes_came().await);
     assert!(socket.bytes_came().await, "the byte is still there");
@@ -71,28 +74,47 @@ fn self_signed_tls() -> (Tls, CertificateDer<'static>) {
         generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider);
-    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = config
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let key = PrivatePkcs8KeyDer::from(signing_key.serialize_der());
-    let config = config.with_single_cert(vec![cert.der().clone()], key.into()).unwrap();
+    let config = config
+        .with_single_cert(vec![cert.der().clone()], key.into())
+        .unwrap();
     let (_, config) = watch::channel(Arc::new(config));
-    (Tls { config, handshake_time_max: Duration::from_secs(60) }, cert.der().clone())
+    (
+        Tls {
+            config,
+            handshake_time_max: Duration::from_secs(60),
+        },
+        cert.der().clone(),
+    )
 }
 
 #[tokio::test]
 async fn plain_http_to_a_port_with_tls_gets_an_explanation() {
     let (tls, _) = self_signed_tls();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap())
+        .await
+        .unwrap();
     let (stream, _) = listener.accept().await.unwrap();
     let ask = async move {
-        client.write_all(b"GET /v1/kv/key HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        client
+            .write_all(b"GET /v1/kv/key HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            .await
+            .unwrap();
         let mut answer = String::new();
         client.read_to_string(&mut answer).await.unwrap();
         answer
     };
     let serve = tls.open(Either::Left(stream), Duration::from_secs(60));
     let (answer, opened) = tokio::join!(ask, serve);
-    assert!(answer.starts_with("HTTP/1.0 400 ") && answer.contains("needs HTTPS"), "{answer}");
+    assert!(
+        answer.starts_with("HTTP/1.0 400 ") && answer.contains("needs HTTPS"),
+        "{answer}"
+    );
     assert!(opened.is_none());
 }
 
@@ -103,7 +125,9 @@ async fn a_request_in_the_last_packet_of_the_handshake_is_served() {
     let to = listener.local_addr().unwrap();
     let client = tokio::task::spawn_blocking(move || early_client(to, root));
     let (stream, _) = listener.accept().await.unwrap();
-    let opened = tls.open(Either::Left(stream), Duration::from_secs(60)).await;
+    let opened = tls
+        .open(Either::Left(stream), Duration::from_secs(60))
+        .await;
     let mut socket = opened.unwrap();
     let came = timeout(Duration::from_secs(60), socket.bytes_came()).await;
     assert_eq!(came, Ok(true));

@@ -19,7 +19,9 @@ fn reserved(budget: &Arc<MemoryBudget>, of: &Arc<Transfer>, bytes: usize) -> Res
 }
 
 fn gives_way(transfer: &Transfer) -> bool {
-    transfer.poll_gives_way(&Context::from_waker(Waker::noop())).is_ready()
+    transfer
+        .poll_gives_way(&Context::from_waker(Waker::noop()))
+        .is_ready()
 }
 
 #[tokio::test(start_paused = true)]
@@ -40,7 +42,10 @@ async fn one_address_gets_half_of_the_budget_or_a_single_reservation() {
     let budget = MemoryBudget::new(10);
     let (client, other) = (transfer(1), transfer(2));
     let first = reserved(&budget, &client, 4);
-    assert!(!budget.reservation(&client).grow_to(2), "6 of 10 for one address");
+    assert!(
+        !budget.reservation(&client).grow_to(2),
+        "6 of 10 for one address"
+    );
     let _other = reserved(&budget, &other, 5);
     drop(first);
     drop(_other);
@@ -102,13 +107,22 @@ async fn time_of_the_server_does_not_make_a_client_slow() {
     assert!(answer.grow_to(8));
     let mut waiting = budget.reservation(&other);
     tokio::time::advance(Duration::from_secs(60)).await;
-    assert!(!waiting.grow_to(4) && !gives_way(&client), "its answer is being made");
+    assert!(
+        !waiting.grow_to(4) && !gives_way(&client),
+        "its answer is being made"
+    );
     answer.server_is_done(12);
     assert_eq!(budget.held_bytes(), 12, "what exists is counted");
-    assert!(!waiting.grow_to(4) && !gives_way(&client), "it has had no time to read");
+    assert!(
+        !waiting.grow_to(4) && !gives_way(&client),
+        "it has had no time to read"
+    );
     answer.server_is_done(6);
     assert!(waiting.grow_to(4));
-    assert!(!answer.grow_to(7) && !gives_way(&other), "it has had no time either");
+    assert!(
+        !answer.grow_to(7) && !gives_way(&other),
+        "it has had no time either"
+    );
     tokio::time::advance(Duration::from_secs(1)).await;
     assert!(waiting.grow_to(5) && gives_way(&client));
 }

@@ -6,11 +6,20 @@ use proptest::prelude::*;
 use tribune_http_server::mux::{Matched, Mux, clean};
 
 fn mux() -> Mux {
-    Mux::new(["/v1/kv/", "/v1/status/leader", "/v1/config", "/v1/config/", "/ui/"])
+    Mux::new([
+        "/v1/kv/",
+        "/v1/status/leader",
+        "/v1/config",
+        "/v1/config/",
+        "/ui/",
+    ])
 }
 
 fn found(route: usize, rest: &[u8]) -> Matched {
-    Matched::Found { route, rest: rest.to_vec() }
+    Matched::Found {
+        route,
+        rest: rest.to_vec(),
+    }
 }
 
 #[test]
@@ -22,7 +31,10 @@ fn paths_match_as_in_go() {
         ("/v1/kv/a/..%2Fb", found(0, b"a/../b")),
         ("/v1/kv/%FF", found(0, b"\xff")),
         ("/v1/%6bv/a", found(0, b"a")),
-        ("/v1/kv/a/b/c/d/e/f/g/h/i/j", found(0, b"a/b/c/d/e/f/g/h/i/j")),
+        (
+            "/v1/kv/a/b/c/d/e/f/g/h/i/j",
+            found(0, b"a/b/c/d/e/f/g/h/i/j"),
+        ),
         ("/%76%31/%63%6f%6e%66%69%67/a", found(3, b"a")),
         ("/v1/kv%2Fa", Matched::Unknown),
         ("/v1/status/leader", found(1, b"")),
@@ -34,7 +46,10 @@ fn paths_match_as_in_go() {
         ("/v1/kv/a//b", Matched::Redirect("/v1/kv/a/b".into())),
         ("/v1/kv/a/../b", Matched::Redirect("/v1/kv/b".into())),
         ("/v1/kv/..", Matched::Redirect("/v1".into())),
-        ("/v1//status/leader", Matched::Redirect("/v1/status/leader".into())),
+        (
+            "/v1//status/leader",
+            Matched::Redirect("/v1/status/leader".into()),
+        ),
         ("/v1", Matched::Unknown),
         ("/", Matched::Unknown),
     ] {

@@ -16,18 +16,29 @@ fn names_and_values_are_decoded_and_malformed_pairs_ignored() {
 
 #[test]
 fn a_misplaced_token_is_found_in_any_spelling() {
-    for query in ["a=why??token=s3&b", "a=why??Token=s3", "a=why%3F%3Ftoken%3D%733"] {
+    for query in [
+        "a=why??token=s3&b",
+        "a=why??Token=s3",
+        "a=why%3F%3Ftoken%3D%733",
+    ] {
         let params = Params::parse(query);
-        assert_eq!((params.public("a"), params.misplaced_token()), ("why?", Some("s3")));
+        assert_eq!(
+            (params.public("a"), params.misplaced_token()),
+            ("why?", Some("s3"))
+        );
     }
-    assert_eq!(Params::parse("recurse%3FToken%3Ds3").misplaced_token(), Some("s3"));
+    assert_eq!(
+        Params::parse("recurse%3FToken%3Ds3").misplaced_token(),
+        Some("s3")
+    );
 }
 
 #[test]
 fn encoding_sorts_by_name_and_escapes() {
-    for (query, expected) in
-        [("recurse&cas=1", "cas=1&recurse="), ("k=a b&j=%26%2F", "j=%26%2F&k=a+b")]
-    {
+    for (query, expected) in [
+        ("recurse&cas=1", "cas=1&recurse="),
+        ("k=a b&j=%26%2F", "j=%26%2F&k=a+b"),
+    ] {
         assert_eq!(Params::parse(query).encode(), expected);
     }
 }
@@ -38,10 +49,18 @@ fn the_log_has_the_key_and_no_token() {
         ("/v1/kv/config/db", "", "/v1/kv/config/db"),
         ("/v1/kv/a%20b", "raw&dc=dc1", "/v1/kv/a%20b?raw&dc=dc1"),
         ("/v1/kv/a", "token=s3", "/v1/kv/a?token=<hidden>"),
-        ("/v1/kv/a", "raw&t%6Fken=s3&x=1", "/v1/kv/a?raw&t%6Fken=<hidden>&x=1"),
+        (
+            "/v1/kv/a",
+            "raw&t%6Fken=s3&x=1",
+            "/v1/kv/a?raw&t%6Fken=<hidden>&x=1",
+        ),
         ("/v1/kv/a", "x;token=s3", "/v1/kv/a?x;token=<hidden>"),
         ("/v1/kv/a", "cas=1%3FToken%3Ds3", "/v1/kv/a?cas=<hidden>"),
-        ("/v1/kv/a", "dc=a&raw%3Ftoken%3Ds3", "/v1/kv/a?dc=a&<hidden>"),
+        (
+            "/v1/kv/a",
+            "dc=a&raw%3Ftoken%3Ds3",
+            "/v1/kv/a?dc=a&<hidden>",
+        ),
         ("/v1/kv/a%3FToken%3Ds3", "", "/v1/kv/a%3F<hidden>"),
         ("/v1/acl/info/s3", "", "/v1/acl/info/<hidden>"),
         ("/v1/acl/tokens", "policy=a", "/v1/acl/tokens?policy=a"),

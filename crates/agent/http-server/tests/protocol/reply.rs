@@ -20,7 +20,9 @@ fn only_long_bodies_are_compressed() {
     let large = Reply::text(StatusCode::OK, text.clone()).gzipped();
     assert_eq!(large.headers[CONTENT_ENCODING], "gzip");
     let mut unpacked = String::new();
-    flate2::read::GzDecoder::new(&*large.body).read_to_string(&mut unpacked).unwrap();
+    flate2::read::GzDecoder::new(&*large.body)
+        .read_to_string(&mut unpacked)
+        .unwrap();
     assert_eq!(unpacked, text);
 }
 
@@ -34,7 +36,10 @@ async fn long_answers_have_a_budget_and_clients_that_do_not_read_lose_theirs() {
     assert!(first.grow_to(ANSWER_BYTES_FREE * 2));
     first.client_is_done();
     assert!(!reply(2).reserve(&budget, &client(3)).await);
-    assert!(reply(1).reserve(&budget, &client(3)).await, "a short one is free");
+    assert!(
+        reply(1).reserve(&budget, &client(3)).await,
+        "a short one is free"
+    );
     drop(first);
     let mut unread = reply(3);
     assert!(unread.reserve(&budget, &stalled).await);
@@ -55,9 +60,12 @@ async fn a_shared_answer_counts_for_each_reader_only_if_it_is_very_long() {
 
 #[test]
 fn gzip_is_accepted_by_name_unless_its_quality_is_zero() {
-    for (header, expected) in
-        [("gzip", true), ("deflate, GZip;q=0.5", true), ("gzip;q=0", false), ("identity", false)]
-    {
+    for (header, expected) in [
+        ("gzip", true),
+        ("deflate, GZip;q=0.5", true),
+        ("gzip;q=0", false),
+        ("identity", false),
+    ] {
         let headers = HeaderMap::from_iter([(
             hyper::header::ACCEPT_ENCODING,
             HeaderValue::from_static(header),

@@ -8,7 +8,9 @@ use tribune_http_server::server::repoll::{POLLS_MAX, run};
 
 fn waking_itself(mut times: usize) -> impl Future<Output = ()> + Unpin {
     poll_fn(move |context| {
-        let Some(left) = times.checked_sub(1) else { return Poll::Ready(()) };
+        let Some(left) = times.checked_sub(1) else {
+            return Poll::Ready(());
+        };
         times = left;
         context.waker().wake_by_ref();
         Poll::Pending

@@ -84,7 +84,10 @@ impl LanPool {
             Some(address) => {
                 let bind = async || GossipSockets::bind(address);
                 let sockets = open_at_start(&address, "Serf-LAN", ENDING_TIME_MAX, bind).await;
-                Some((address, sockets.map_err(cannot_listen(&address, "Serf-LAN"))?))
+                Some((
+                    address,
+                    sockets.map_err(cannot_listen(&address, "Serf-LAN"))?,
+                ))
             }
             None => None,
         };
@@ -103,7 +106,11 @@ impl LanPool {
         let (name, advertise) = (config.node.name.clone(), config.network.advertise);
         let mut own_tags = self_registration::tags(config, identity);
         let cluster = own_cluster::first_tag(config, identity);
-        own_tags.extend(cluster.value().map(|value| (clusters::CLUSTER.to_owned(), value)));
+        own_tags.extend(
+            cluster
+                .value()
+                .map(|value| (clusters::CLUSTER.to_owned(), value)),
+        );
         if config.join.label.is_empty() && sockets.is_some() {
             consul_agents::hide(&mut own_tags, config);
         }
@@ -129,13 +136,26 @@ impl LanPool {
             (Some(gossip), members)
         } else {
             let (name, address) = (name.as_str().into(), SocketAddr::new(advertise, 0));
-            let description = NodeDescription { name, address, tags, versions: VERSIONS }.into();
-            let own_member = Member { description, status: MemberStatus::Alive };
+            let description = NodeDescription {
+                name,
+                address,
+                tags,
+                versions: VERSIONS,
+            }
+            .into();
+            let own_member = Member {
+                description,
+                status: MemberStatus::Alive,
+            };
             let members = Members::from([(own_member.name.clone(), own_member)]);
             (None, watch::channel(members).1)
         };
         Ok(LanPool {
-            data_dir: config.role.data_dir.clone().filter(|_| !config.dev && gossip.is_some()),
+            data_dir: config
+                .role
+                .data_dir
+                .clone()
+                .filter(|_| !config.dev && gossip.is_some()),
             gossip,
             refused: refused_agents::RefusedAgents::new(members.clone()),
             served: ServedAgents::default(),
@@ -176,11 +196,18 @@ impl LanPool {
         let agents = &config.agents;
         let interval = config.retry_interval;
         let retry_max = config.retry_max;
-        let Some(gossip) = &self.gossip else { return pending().await };
+        let Some(gossip) = &self.gossip else {
+            return pending().await;
+        };
         let has_server = |members: &Members| agents::has_server(members, datacenter, &self.name);
         let loss = format!("no other server of datacenter {datacenter:?} answers");
         // The addresses that have not turned out to be this agent itself.
-        let others = &Mutex::new(agents.iter().map(String::as_str).collect::<SortedSet<&str>>());
+        let others = &Mutex::new(
+            agents
+                .iter()
+                .map(String::as_str)
+                .collect::<SortedSet<&str>>(),
+        );
         let join = |agent| {
             let answered = move |names: Vec<NodeName>| {
                 let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
@@ -190,7 +217,14 @@ impl LanPool {
                 }
                 self.has_found(names);
             };
-            keep_joining_agent(gossip, agent, interval, &has_server, Box::new(answered), &loss)
+            keep_joining_agent(
+                gossip,
+                agent,
+                interval,
+                &has_server,
+                Box::new(answered),
+                &loss,
+            )
         };
         let joins = consul_agents::join_until_settled(self, || {
             join_all(agents.iter().map(|agent| join(agent)))
@@ -216,7 +250,9 @@ impl LanPool {
 
     /// The living agent that has the name of this one, if there is one.
     pub fn name_holder(&self) -> watch::Receiver<Option<SocketAddr>> {
-        self.gossip.as_ref().map_or_else(|| watch::channel(None).1, Gossip::name_holder)
+        self.gossip
+            .as_ref()
+            .map_or_else(|| watch::channel(None).1, Gossip::name_holder)
     }
 
     /// None without gossip.
@@ -231,7 +267,8 @@ impl LanPool {
 
     /// True if this agent has a key, of the configuration or of its data directory.
     pub fn has_key(&self) -> bool {
-        self.keys().is_some_and(|keys| !keys.keyring.borrow().keys.is_empty())
+        self.keys()
+            .is_some_and(|keys| !keys.keyring.borrow().keys.is_empty())
     }
 
     /// False if this agent is the only one that there can be.
@@ -254,26 +291,38 @@ impl LanPool {
 
     /// True if there were other agents before a restart.
     fn knew_any(&self) -> bool {
-        let known = self.data_dir.as_deref().and_then(|dir| known_agents::read(dir, LAN).ok());
+        let known = self
+            .data_dir
+            .as_deref()
+            .and_then(|dir| known_agents::read(dir, LAN).ok());
         known.is_some_and(|known| !known.is_empty())
     }
 
     /// True once this agent has the state of another one, or there is no other. Before, it may know
     /// only a few members.
     pub fn knows_pool(&self) -> watch::Receiver<bool> {
-        self.gossip.as_ref().map_or_else(|| watch::channel(false).1, Gossip::knows_pool)
+        self.gossip
+            .as_ref()
+            .map_or_else(|| watch::channel(false).1, Gossip::knows_pool)
     }
 
     /// Waits until an agent of the configuration has answered, or turned out to be this one.
     pub async fn answered(&self) {
         // It fails only after the end of the pool.
-        let _ = self.has_answer.subscribe().wait_for(|has_answer| *has_answer).await;
+        let _ = self
+            .has_answer
+            .subscribe()
+            .wait_for(|has_answer| *has_answer)
+            .await;
     }
 
     /// Writes the known agents to the disk now, because this one is about to start again.
     pub async fn record_agents_now(&self) {
         let others = known_agents::others(&self.members.borrow(), &self.name);
-        use_disk(self.data_dir.clone(), move |dir| known_agents::write(dir, LAN, &others)).await;
+        use_disk(self.data_dir.clone(), move |dir| {
+            known_agents::write(dir, LAN, &others)
+        })
+        .await;
     }
 
     /// Says in the pool to which cluster this agent belongs, and whether its disk is good.
@@ -281,7 +330,11 @@ impl LanPool {
     /// # Errors
     /// If this agent has left the pool.
     pub async fn describe(&self, cluster: ClusterTag, disk: DiskHealth) -> Result<(), Stopped> {
-        self.set_tags([(clusters::CLUSTER, cluster.value().as_deref()), (DISK, disk.tag())]).await
+        self.set_tags([
+            (clusters::CLUSTER, cluster.value().as_deref()),
+            (DISK, disk.tag()),
+        ])
+        .await
     }
 
     /// Changes some tags of this agent; none removes one.
@@ -331,11 +384,19 @@ impl LanPool {
     /// The reason, if it does not answer, or belongs to another cluster.
     pub async fn join(&self, address: SocketAddr) -> Result<(), JoinError> {
         let gossip = self.gossip.as_ref().ok_or(JoinError::NoLanPool)?;
-        let Some(name) = join_one(gossip, address).await? else { return Ok(()) };
+        let Some(name) = join_one(gossip, address).await? else {
+            return Ok(());
+        };
         let clusters = clusters::apart(&self.members.borrow(), [&self.name, &name]);
         self.has_found(vec![name.clone()]);
-        let Some([own_cluster, other]) = clusters else { return Ok(()) };
-        Err(JoinError::OtherCluster { name, own: own_cluster, other })
+        let Some([own_cluster, other]) = clusters else {
+            return Ok(());
+        };
+        Err(JoinError::OtherCluster {
+            name,
+            own: own_cluster,
+            other,
+        })
     }
 
     /// Exchanges states with servers whose tags are outdated. A server that restarts quickly and
@@ -389,8 +450,10 @@ impl LanPool {
             && gossip.leave().await.is_ok()
             && !self.rejoins_after_leave
         {
-            use_disk(self.data_dir.clone(), |dir| known_agents::write::<SocketAddr>(dir, LAN, &[]))
-                .await;
+            use_disk(self.data_dir.clone(), |dir| {
+                known_agents::write::<SocketAddr>(dir, LAN, &[])
+            })
+            .await;
         }
     }
 }

@@ -15,7 +15,9 @@ async fn start(number: u8, joins: &str) -> (LanPool, JoinConfig, SocketAddr) {
          retry_interval = \"20ms\" ports {{ serf_lan = {} }}",
         address.port()
     ));
-    let pool = LanPool::open(&config, &Identity::fresh(None)).await.unwrap();
+    let pool = LanPool::open(&config, &Identity::fresh(None))
+        .await
+        .unwrap();
     (pool, config.join.clone(), address)
 }
 
@@ -28,7 +30,11 @@ async fn an_agent_joins_until_the_other_one_answers() {
         why = two.keep_joining(&join, "dc1") => panic!("{why}"),
         met = members.wait_for(|members| members.len() == 2) => drop(met.unwrap()),
     }
-    let names: Vec<String> = one.members().iter().map(|member| member.name.to_string()).collect();
+    let names: Vec<String> = one
+        .members()
+        .iter()
+        .map(|member| member.name.to_string())
+        .collect();
     assert_eq!(names, ["node1", "node2"]);
 }
 
@@ -37,7 +43,9 @@ async fn a_disk_with_too_little_space_gets_a_tag() {
     let (pool, ..) = start(11, "127.0.0.1").await;
     let mut members = pool.watch();
     let is_tagged = |members: &Members| {
-        members.values().any(|member| member.tags.get(agents::LOW_SPACE).is_some())
+        members
+            .values()
+            .any(|member| member.tags.get(agents::LOW_SPACE).is_some())
     };
     tokio::select! {
         () = free_space::announce_below(&pool, Path::new("."), u64::MAX) => panic!("it left"),
@@ -54,7 +62,10 @@ async fn an_agent_that_joins_itself_is_done() {
         () = one.answered() => {}
     }
     assert_eq!(one.members().len(), 1);
-    assert!(*one.knows_pool().borrow(), "a server need not wait for others");
+    assert!(
+        *one.knows_pool().borrow(),
+        "a server need not wait for others"
+    );
 }
 
 #[tokio::test]
@@ -117,7 +128,10 @@ async fn an_agent_of_another_datacenter_learns_what_to_correct() {
     let two = LanPool::start(&config, &identity, Some((bind, sockets))).unwrap();
     two.join(address).await.unwrap_err();
     let why = two.why_alone().unwrap();
-    assert!(why.ends_with("need the same datacenter: correct it, or retry_join"), "{why}");
+    assert!(
+        why.ends_with("need the same datacenter: correct it, or retry_join"),
+        "{why}"
+    );
 }
 
 #[tokio::test]
@@ -125,5 +139,8 @@ async fn an_agent_that_finds_no_other_gives_up() {
     let (one, mut join, _) = start(3, "127.0.0.1:1").await;
     join.retry_max = 3;
     let why = one.keep_joining(&join, "dc1").await.to_string();
-    assert_eq!(why, "no address in retry_join answered within retry_max = 3 intervals");
+    assert_eq!(
+        why,
+        "no address in retry_join answered within retry_max = 3 intervals"
+    );
 }

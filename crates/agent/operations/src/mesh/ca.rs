@@ -42,34 +42,62 @@ impl StoredRoots {
     pub async fn read(api: &Api, mut options: Options) -> Result<StoredRoots, HttpError> {
         options.read.caller = Caller::Anonymous;
         let own = api.read(query::ca_roots(), &options).await?;
-        let at_once = Read { wait: None, ..options.read.clone() };
+        let at_once = Read {
+            wait: None,
+            ..options.read.clone()
+        };
         let trust = match api.cluster.read(query::trust(), at_once).await {
-            Err(ClusterError::UnknownRequest) => Trust { roots: own.to_vec(), chain: Vec::new() },
+            Err(ClusterError::UnknownRequest) => Trust {
+                roots: own.to_vec(),
+                chain: Vec::new(),
+            },
             trust => Trust::clone(&*trust?),
         };
         let cluster_id = match trust.active().and_then(|root| cluster_of(&root.root_cert)) {
             Some(id) => id,
             None => lookup::system(api).await?.cluster_id,
         };
-        Ok(StoredRoots { meta: api.meta(own.shared(), &options), own, trust, cluster_id })
+        Ok(StoredRoots {
+            meta: api.meta(own.shared(), &options),
+            own,
+            trust,
+            cluster_id,
+        })
     }
 
     pub fn shown(&self, api: &Api) -> CaRoots {
-        let StoredRoots { own, trust, cluster_id, .. } = self;
+        let StoredRoots {
+            own,
+            trust,
+            cluster_id,
+            ..
+        } = self;
         // In a secondary datacenter, clients of HTTPS need the roots that sign for `auto_encrypt`.
         let has_agents =
             api.config.security.signs_certificates || api.config.security.gets_certificate;
         let for_agents = own
             .iter()
             .filter(|root| has_agents && trust.roots.iter().all(|other| other.id != root.id));
-        let active_root_id = trust.active().map(|root| root.id.clone()).unwrap_or_default();
-        let mut roots =
-            Vec::from_iter(trust.roots.iter().chain(for_agents).map(|row| convert::ca_root(row)));
+        let active_root_id = trust
+            .active()
+            .map(|root| root.id.clone())
+            .unwrap_or_default();
+        let mut roots = Vec::from_iter(
+            trust
+                .roots
+                .iter()
+                .chain(for_agents)
+                .map(|row| convert::ca_root(row)),
+        );
         for root in &mut roots {
             root.active = root.id == active_root_id;
             root.intermediate_certs = (root.active && !trust.chain.is_empty())
                 .then(|| trust.chain.iter().rev().cloned().collect());
         }
-        CaRoots { active_root_id, trust_domain: format!("{cluster_id}.consul"), roots }
+        CaRoots {
+            active_root_id,
+            trust_domain: format!("{cluster_id}.consul"),
+            roots,
+        }
     }
 }

@@ -24,7 +24,10 @@ impl ChainFacts {
         let trust = lookup::ask(api, caller, query::trust()).await?;
         let address = lookup::ask(api, caller, query::virtual_address(service.into())).await?;
         let trust_domain = trust_domain(trust.active().map_or("", |root| &root.root_cert));
-        Ok(ChainFacts { trust_domain, virtual_address: *address })
+        Ok(ChainFacts {
+            trust_domain,
+            virtual_address: *address,
+        })
     }
 
     /// The chain of a service with its virtual addresses, from the entries that are related to it.
@@ -38,8 +41,10 @@ impl ChainFacts {
             .map_err(|why| ControlError::Failed(why.to_string()))?;
         if let Some(address) = self.virtual_address {
             chain.auto_virtual_ips = vec![address.to_string()].into();
-            chain.manual_virtual_ips =
-                entries.find_or_empty::<ManualAddresses>(request.service).addresses.into();
+            chain.manual_virtual_ips = entries
+                .find_or_empty::<ManualAddresses>(request.service)
+                .addresses
+                .into();
         }
         Ok(chain)
     }

@@ -41,5 +41,7 @@ pub fn matching_defaults(
     filter: Filter,
     rows: &[Arc<EntryRow>],
 ) -> Result<Vec<Arc<EntryRow>>, HttpError> {
-    matching(Some(filter), rows.iter().cloned(), |row| Selectors::of(&entry::shown(row)))
+    matching(Some(filter), rows.iter().cloned(), |row| {
+        Selectors::of(&entry::shown(row))
+    })
 }

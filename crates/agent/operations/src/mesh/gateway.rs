@@ -28,7 +28,9 @@ pub fn linked_services(
     gateway: &str,
     take: &mut dyn FnMut(usize) -> Result<(), HttpError>,
 ) -> Result<Vec<GatewayService>, HttpError> {
-    let Some(row) = gateway_entry(rows, gateway) else { return Ok(Vec::new()) };
+    let Some(row) = gateway_entry(rows, gateway) else {
+        return Ok(Vec::new());
+    };
     let mut wildcard = Vec::new();
     if let Some(kind) = ProxyKind::of(&row.kind).filter(|_| row.links_to(WILDCARD)) {
         wildcard = gateway::wildcard_services(kind, catalog);

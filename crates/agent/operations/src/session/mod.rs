@@ -53,11 +53,15 @@ fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionComma
         "" | "release" => Behavior::Release,
         "delete" => Behavior::Delete,
         other => {
-            return Err(HttpError::internal(format!("Invalid Behavior setting '{other}'")));
+            return Err(HttpError::internal(format!(
+                "Invalid Behavior setting '{other}'"
+            )));
         }
     };
     let ttl_ms = ttl_ms(&request.ttl, ttl_min)?;
-    let lock_delay = request.lock_delay.map_or(LOCK_DELAY_DEFAULT, |delay| delay.0);
+    let lock_delay = request
+        .lock_delay
+        .map_or(LOCK_DELAY_DEFAULT, |delay| delay.0);
     let ids = |checks: Vec<String>| checks.into_iter().map(CheckId::from).collect();
     let service_check = |check: ServiceCheck| (CheckId::from(check.id), check.namespace);
     Ok(SessionCommand::Create(SessionCreate {
@@ -105,18 +109,30 @@ pub async fn extend(
     id: &str,
     caller: &Caller,
 ) -> Result<Option<Arc<SessionRow>>, HttpError> {
-    let Some(id) = parse_id(id) else { return Ok(None) };
-    if api.cluster.signal(Signal::SessionRenew(id), caller.clone()).await?
+    let Some(id) = parse_id(id) else {
+        return Ok(None);
+    };
+    if api
+        .cluster
+        .signal(Signal::SessionRenew(id), caller.clone())
+        .await?
         == SignalOutcome::NotFound
     {
         return Ok(None);
     }
     let query = query::sessions(SessionQuery::Info(id));
-    Ok(api.cluster.read(query, Read::of(caller)).await?.first().cloned())
+    Ok(api
+        .cluster
+        .read(query, Read::of(caller))
+        .await?
+        .first()
+        .cloned())
 }
 
 pub fn parse_id(text: &str) -> Option<SessionId> {
     // Consul accepts only the hyphenated form.
     const HYPHENATED_BYTES: usize = 36;
-    (text.len() == HYPHENATED_BYTES).then(|| text.parse().ok().map(SessionId)).flatten()
+    (text.len() == HYPHENATED_BYTES)
+        .then(|| text.parse().ok().map(SessionId))
+        .flatten()
 }

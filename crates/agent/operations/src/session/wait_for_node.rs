@@ -37,7 +37,10 @@ pub async fn propose(
             return Ok(outcome);
         }
         // The first read may already have what was missing, the next ones wait for a change.
-        let read = Read { wait: wait.map(|index| Wait { index, max: left }), ..Read::default() };
+        let read = Read {
+            wait: wait.map(|index| Wait { index, max: left }),
+            ..Read::default()
+        };
         let query = Query::Catalog(Catalog::NodeChecks(create.node.clone()).into());
         let index = api.cluster.ask(query, read).await?.answer().index;
         wait = Some(Index(index.0.max(1)));
@@ -68,7 +71,11 @@ fn is_registering(api: &Api, node: &NodeName, why: &Refusal) -> bool {
         }
         Refusal::MissingCheck(check) => {
             let is_own = node.as_str().eq_ignore_ascii_case(&api.config.node.name);
-            is_own && api.local.as_ref().is_some_and(|local| local.checks().contains_key(check))
+            is_own
+                && api
+                    .local
+                    .as_ref()
+                    .is_some_and(|local| local.checks().contains_key(check))
         }
         _ => false,
     }

@@ -24,5 +24,9 @@ pub async fn profile(duration: Duration) -> io::Result<Profile> {
         sampler.count();
     }
     let samples = spawn_blocking(|| sampler.finish()).await?;
-    Ok(Profile { kind: ("cpu", "nanoseconds"), duration, samples })
+    Ok(Profile {
+        kind: ("cpu", "nanoseconds"),
+        duration,
+        samples,
+    })
 }

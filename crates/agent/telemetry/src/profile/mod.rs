@@ -50,7 +50,9 @@ impl Profile {
                 out.write_bytes(4, &[numbers([(1, id), (2, 1)])?, line].concat())?;
                 out.write_bytes(5, &numbers([(1, id), (2, id)])?)?;
             }
-            texts.iter().try_for_each(|text| out.write_string(6, text))?;
+            texts
+                .iter()
+                .try_for_each(|text| out.write_string(6, text))?;
             out.write_uint64(9, nanos(unix_time().saturating_sub(self.duration)))?;
             out.write_uint64(10, nanos(self.duration))
         });
@@ -90,5 +92,9 @@ fn message(
 
 /// A message of fields and their values.
 fn numbers(fields: impl IntoIterator<Item = (u32, u64)>) -> ProtobufResult<Vec<u8>> {
-    message(|out| fields.into_iter().try_for_each(|(field, value)| out.write_uint64(field, value)))
+    message(|out| {
+        fields
+            .into_iter()
+            .try_for_each(|(field, value)| out.write_uint64(field, value))
+    })
 }

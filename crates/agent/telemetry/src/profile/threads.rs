@@ -16,10 +16,16 @@ const TRACE_SAMPLES: u32 = 100;
 
 /// Each thread with the function of the kernel in which it waits, and the number of tasks.
 pub fn profile() -> io::Result<Profile> {
-    let tasks = tokio::runtime::Handle::current().metrics().num_alive_tasks();
+    let tasks = tokio::runtime::Handle::current()
+        .metrics()
+        .num_alive_tasks();
     let mut samples = vec![(vec!["asynchronous tasks".into()], tasks as u64)];
     samples.extend(waiting_places()?);
-    Ok(Profile { kind: ("goroutine", "count"), duration: Duration::ZERO, samples })
+    Ok(Profile {
+        kind: ("goroutine", "count"),
+        duration: Duration::ZERO,
+        samples,
+    })
 }
 
 /// How much of a core the threads of each name use over a time, in percent.

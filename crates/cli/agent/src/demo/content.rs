@@ -16,19 +16,35 @@ pub(super) const QUERY_NAME: &str = "stable-api";
 
 pub(super) async fn write(client: &Client, fleet: &Fleet) -> Result<(), Error> {
     for entry in mesh::entries() {
-        client.put("/v1/config", encode(entry.as_field()).to_string()).await?;
+        client
+            .put("/v1/config", encode(entry.as_field()).to_string())
+            .await?;
     }
     for instance in &fleet.instances {
-        client.put("/v1/agent/service/register", instance.registration().to_string()).await?;
+        client
+            .put(
+                "/v1/agent/service/register",
+                instance.registration().to_string(),
+            )
+            .await?;
     }
     let query = json!({ "Name": QUERY_NAME, "Service": { "Service": "api", "Tags": ["!canary"] } });
     raw::send(client, "POST", "/v1/query", "", &query).await?;
-    let session = SessionCreate { name: "the leader of api".into(), ..SessionCreate::default() };
+    let session = SessionCreate {
+        name: "the leader of api".into(),
+        ..SessionCreate::default()
+    };
     let session = client.session().create(&session).await?;
-    let lock = client.kv().acquire(format!("{KEY_PREFIX}api/leader"), "api-1", &session);
+    let lock = client
+        .kv()
+        .acquire(format!("{KEY_PREFIX}api/leader"), "api-1", &session);
     lock.option("reason", "elected").await?;
     for Change { key, value, reason } in CHANGES {
-        client.kv().put(format!("{KEY_PREFIX}{key}"), value).option("reason", reason).await?;
+        client
+            .kv()
+            .put(format!("{KEY_PREFIX}{key}"), value)
+            .option("reason", reason)
+            .await?;
     }
     Ok(())
 }
@@ -41,9 +57,29 @@ struct Change {
 
 /// The oldest first.
 const CHANGES: [Change; 5] = [
-    Change { key: "web/greeting", value: "Hello", reason: "first release" },
-    Change { key: "api/timeout", value: "5s", reason: "first release" },
-    Change { key: "api/features.json", value: r#"{"search": true}"#, reason: "first release" },
-    Change { key: "web/greeting", value: "Hello, world", reason: "greet everybody" },
-    Change { key: "api/timeout", value: "2s", reason: "give up sooner when flaky is down" },
+    Change {
+        key: "web/greeting",
+        value: "Hello",
+        reason: "first release",
+    },
+    Change {
+        key: "api/timeout",
+        value: "5s",
+        reason: "first release",
+    },
+    Change {
+        key: "api/features.json",
+        value: r#"{"search": true}"#,
+        reason: "first release",
+    },
+    Change {
+        key: "web/greeting",
+        value: "Hello, world",
+        reason: "greet everybody",
+    },
+    Change {
+        key: "api/timeout",
+        value: "2s",
+        reason: "give up sooner when flaky is down",
+    },
 ];

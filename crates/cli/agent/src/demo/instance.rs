@@ -25,10 +25,16 @@ impl Fleet {
     /// Opens the ports of the samples, and chooses free ones for the agent to open.
     pub(super) fn open() -> io::Result<Fleet> {
         let mut ports = PortBlock::claim()?;
-        let instances = SAMPLES.iter().map(|sample| Instance::open(sample, &mut ports));
+        let instances = SAMPLES
+            .iter()
+            .map(|sample| Instance::open(sample, &mut ports));
         let instances = instances.collect::<io::Result<_>>()?;
         let balancer_port = ports.take()?;
-        Ok(Fleet { instances, balancer_port, _ports: ports })
+        Ok(Fleet {
+            instances,
+            balancer_port,
+            _ports: ports,
+        })
     }
 
     /// Serves each instance in a task of the set.
@@ -37,8 +43,10 @@ impl Fleet {
         for instance in &self.instances {
             let listener = instance.listener.try_clone()?;
             listener.set_nonblocking(true)?;
-            let (listener, sample) =
-                (tokio::net::TcpListener::from_std(listener)?, instance.sample);
+            let (listener, sample) = (
+                tokio::net::TcpListener::from_std(listener)?,
+                instance.sample,
+            );
             let page = move |url: &Uri| {
                 let (status, text) = sample.answer(url.path(), started.elapsed().as_secs());
                 Reply::text(status, text)
@@ -49,7 +57,9 @@ impl Fleet {
     }
 
     pub(super) fn upstreams(&self) -> impl Iterator<Item = &Upstream> {
-        self.instances.iter().flat_map(|instance| &instance.upstreams)
+        self.instances
+            .iter()
+            .flat_map(|instance| &instance.upstreams)
     }
 }
 
@@ -71,17 +81,35 @@ impl Instance {
     fn open(sample: &'static Sample, ports: &mut PortBlock) -> io::Result<Instance> {
         let listener = tribune_os::net::sockets::listen_at((Ipv4Addr::LOCALHOST, 0))?;
         let mut upstreams = Vec::new();
-        for (_, destination) in CALLS.into_iter().filter(|(source, _)| *source == sample.service) {
-            upstreams.push(Upstream { destination, port: ports.take()? });
+        for (_, destination) in CALLS
+            .into_iter()
+            .filter(|(source, _)| *source == sample.service)
+        {
+            upstreams.push(Upstream {
+                destination,
+                port: ports.take()?,
+            });
         }
         let address = listener.local_addr()?;
         let sidecar_port = ports.take()?;
-        Ok(Instance { sample, listener, address, sidecar_port, upstreams })
+        Ok(Instance {
+            sample,
+            listener,
+            address,
+            sidecar_port,
+            upstreams,
+        })
     }
 
     /// The body that registers the instance and its sidecar.
     pub(super) fn registration(&self) -> Value {
-        let Sample { id, service, version, zone, health } = *self.sample;
+        let Sample {
+            id,
+            service,
+            version,
+            zone,
+            health,
+        } = *self.sample;
         let upstreams = Vec::from_iter(self.upstreams.iter().map(|upstream| {
             json!({ "DestinationName": upstream.destination, "LocalBindPort": upstream.port })
         }));
@@ -114,4 +142,9 @@ impl Instance {
 }
 
 /// Each source and destination.
-const CALLS: [(&str, &str); 4] = [("web", "api"), ("web", "db"), ("api", "db"), ("api", "flaky")];
+const CALLS: [(&str, &str); 4] = [
+    ("web", "api"),
+    ("web", "db"),
+    ("api", "db"),
+    ("api", "flaky"),
+];

@@ -27,8 +27,16 @@ pub(super) fn entries() -> Vec<Entry> {
         config: Some(config.into_iter().collect_map()),
         ..ProxyDefaults::default()
     };
-    let routing = [defaults.into(), resolver().into(), splitter().into(), router().into()];
-    routing.into_iter().chain(intentions().map(Entry::from)).collect()
+    let routing = [
+        defaults.into(),
+        resolver().into(),
+        splitter().into(),
+        router().into(),
+    ];
+    routing
+        .into_iter()
+        .chain(intentions().map(Entry::from))
+        .collect()
 }
 
 fn resolver() -> ServiceResolver {
@@ -36,7 +44,10 @@ fn resolver() -> ServiceResolver {
         filter: format!("Service.Meta.version == {version}"),
         ..Subset::default()
     };
-    let subsets = [("stable".into(), subset(STABLE)), ("canary".into(), subset(CANARY))];
+    let subsets = [
+        ("stable".into(), subset(STABLE)),
+        ("canary".into(), subset(CANARY)),
+    ];
     ServiceResolver {
         name: "api".into(),
         default_subset: "stable".into(),
@@ -51,35 +62,76 @@ fn splitter() -> ServiceSplitter {
         weight: Percent::from_hundredths(100 * u32::from(percent)),
         ..ServiceSplit::default()
     };
-    let splits = vec![split("stable", 100 - CANARY_PERCENT), split("canary", CANARY_PERCENT)];
-    ServiceSplitter { name: "api".into(), splits: splits.into(), ..ServiceSplitter::default() }
+    let splits = vec![
+        split("stable", 100 - CANARY_PERCENT),
+        split("canary", CANARY_PERCENT),
+    ];
+    ServiceSplitter {
+        name: "api".into(),
+        splits: splits.into(),
+        ..ServiceSplitter::default()
+    }
 }
 
 fn router() -> ServiceRouter {
-    let header = HeaderMatch { name: "x-canary".into(), present: true, ..HeaderMatch::default() };
-    let http = HttpMatch { headers: vec![header], ..HttpMatch::default() };
-    let canary = RouteDestination { subset: "canary".into(), ..RouteDestination::default() };
-    let route =
-        ServiceRoute { matcher: Some(RouteMatch { http: Some(http) }), destination: Some(canary) };
-    ServiceRouter { name: "api".into(), routes: vec![route].into(), ..ServiceRouter::default() }
+    let header = HeaderMatch {
+        name: "x-canary".into(),
+        present: true,
+        ..HeaderMatch::default()
+    };
+    let http = HttpMatch {
+        headers: vec![header],
+        ..HttpMatch::default()
+    };
+    let canary = RouteDestination {
+        subset: "canary".into(),
+        ..RouteDestination::default()
+    };
+    let route = ServiceRoute {
+        matcher: Some(RouteMatch { http: Some(http) }),
+        destination: Some(canary),
+    };
+    ServiceRouter {
+        name: "api".into(),
+        routes: vec![route].into(),
+        ..ServiceRouter::default()
+    }
 }
 
 fn intentions() -> [ServiceIntentions; 3] {
-    let source = |name: &str| IntentionSource { name: name.into(), ..IntentionSource::default() };
+    let source = |name: &str| IntentionSource {
+        name: name.into(),
+        ..IntentionSource::default()
+    };
     let permission = |action: Action, prefix: &str| Permission {
         action: action.into(),
-        http: Some(HttpPermission { path_prefix: prefix.into(), ..HttpPermission::default() }),
+        http: Some(HttpPermission {
+            path_prefix: prefix.into(),
+            ..HttpPermission::default()
+        }),
         ..Permission::default()
     };
-    let permissions = vec![permission(Action::Deny, "/admin"), permission(Action::Allow, "/")];
-    let api = IntentionSource { action: Action::Allow.into(), ..source("api") };
+    let permissions = vec![
+        permission(Action::Deny, "/admin"),
+        permission(Action::Allow, "/"),
+    ];
+    let api = IntentionSource {
+        action: Action::Allow.into(),
+        ..source("api")
+    };
     let denied = IntentionSource {
         action: Action::Deny.into(),
         description: "web must use api".into(),
         ..source("web")
     };
     [
-        ServiceIntentions::new("api", vec![IntentionSource { permissions, ..source("web") }]),
+        ServiceIntentions::new(
+            "api",
+            vec![IntentionSource {
+                permissions,
+                ..source("web")
+            }],
+        ),
         ServiceIntentions::new("db", vec![api.clone(), denied]),
         ServiceIntentions::new("flaky", vec![api]),
     ]
@@ -87,7 +139,10 @@ fn intentions() -> [ServiceIntentions; 3] {
 
 /// Sends requests to the load balancer and to every upstream. Some fail on purpose.
 pub(super) async fn call_forever(agent: &Client, fleet: &Fleet) {
-    let ports = fleet.upstreams().map(|upstream| upstream.port).chain([fleet.balancer_port]);
+    let ports = fleet
+        .upstreams()
+        .map(|upstream| upstream.port)
+        .chain([fleet.balancer_port]);
     let clients = ports.flat_map(|port| Client::new(Config::new(format!("127.0.0.1:{port}"))));
     let clients = Vec::from_iter(clients);
     // Earlier calls would count as errors. If a sidecar does not start, they should.
@@ -101,7 +156,12 @@ pub(super) async fn call_forever(agent: &Client, fleet: &Fleet) {
 }
 
 async fn sidecars_started(agent: &Client) {
-    while !agent.health().state("critical").await.is_ok_and(|checks| checks.is_empty()) {
+    while !agent
+        .health()
+        .state("critical")
+        .await
+        .is_ok_and(|checks| checks.is_empty())
+    {
         sleep(START_CHECK_INTERVAL).await;
     }
 }

@@ -51,15 +51,21 @@ fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     let cannot_start = |error| Failure::text(format!("The demo cannot start: {error}"));
     let fleet = Fleet::open().map_err(cannot_start)?;
     // A container may have no writable directory. The demo then runs without a copy of its keys.
-    let files = tempfile::Builder::new().prefix("tribune-demo-").tempdir().ok();
+    let files = tempfile::Builder::new()
+        .prefix("tribune-demo-")
+        .tempdir()
+        .ok();
     // A later flag wins.
     let mut flags = agent_flags(&fleet, files.as_ref().map(|files| files.path()));
     flags.extend_from_slice(words);
     let args = parse_agent_args(&flags).map_err(|error| Failure::with_usage(error.to_string()))?;
-    let config =
-        load(&args, &Machine).map_err(|errors| Failure::multiline(errors.to_string()))?.config;
+    let config = load(&args, &Machine)
+        .map_err(|errors| Failure::multiline(errors.to_string()))?
+        .config;
     let Some(http) = config.network.http.first().map(ToString::to_string) else {
-        return Err(Failure::text("The demo needs an HTTP port: choose one with -http-port."));
+        return Err(Failure::text(
+            "The demo needs an HTTP port: choose one with -http-port.",
+        ));
     };
     // The agent would wait for the port for some seconds, in silence.
     if is_taken(&http) {
@@ -85,7 +91,9 @@ fn agent_flags(fleet: &Fleet, files: Option<&Path>) -> Vec<String> {
     ];
     if let Some(folder) = files.and_then(Path::to_str) {
         let (prefix, folder) = (json!(content::KEY_PREFIX), json!(folder));
-        flags.push(format!("-hcl=sync {{ prefix = {prefix} folder = {folder} }}"));
+        flags.push(format!(
+            "-hcl=sync {{ prefix = {prefix} folder = {folder} }}"
+        ));
     }
     flags
 }
@@ -109,7 +117,9 @@ impl Agent {
         let (send_ready, ready) = oneshot::channel();
         let (send_end, ended) = oneshot::channel();
         let run = move || send_end.send(tribune_agent::run_embedded(&flags, send_ready));
-        std::thread::Builder::new().name("agent".to_owned()).spawn(run)?;
+        std::thread::Builder::new()
+            .name("agent".to_owned())
+            .spawn(run)?;
         Ok(Agent { ready, ended })
     }
 }
@@ -123,7 +133,9 @@ async fn play(
     welcome: &str,
 ) -> Result<(), Failure> {
     let mut tasks = JoinSet::new();
-    fleet.serve(&mut tasks).map_err(|error| Failure::text(format!("a sample fails: {error}")))?;
+    fleet
+        .serve(&mut tasks)
+        .map_err(|error| Failure::text(format!("a sample fails: {error}")))?;
     let failed = |error| Failure::text(format!("the agent at {http}: {error}"));
     let client = Client::new(Config::new(http)).map_err(failed)?;
     let show = async {
@@ -141,5 +153,9 @@ async fn play(
         }
         code = &mut ended => code,
     };
-    if code == Ok(ExitCode::SUCCESS) { Ok(()) } else { Err(Failure::code(1)) }
+    if code == Ok(ExitCode::SUCCESS) {
+        Ok(())
+    } else {
+        Err(Failure::code(1))
+    }
 }

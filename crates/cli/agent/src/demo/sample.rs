@@ -27,15 +27,20 @@ impl Sample {
     pub(super) fn answer(&self, path: &str, uptime_s: u64) -> (StatusCode, String) {
         let Sample { id, version, .. } = self;
         match (self.health, path) {
-            (Health::Flaky, _) if is_outage(uptime_s) => {
-                (StatusCode::SERVICE_UNAVAILABLE, format!("{id} is failing on purpose\n"))
-            }
+            (Health::Flaky, _) if is_outage(uptime_s) => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("{id} is failing on purpose\n"),
+            ),
             // An HTTP check takes this status as a warning.
-            (Health::Warning, "/health") => {
-                (StatusCode::TOO_MANY_REQUESTS, format!("{id} pretends that it is overloaded\n"))
-            }
+            (Health::Warning, "/health") => (
+                StatusCode::TOO_MANY_REQUESTS,
+                format!("{id} pretends that it is overloaded\n"),
+            ),
             (_, "/health") => (StatusCode::OK, format!("{id} is well\n")),
-            _ => (StatusCode::OK, format!("hello from {id}, version {version}\n")),
+            _ => (
+                StatusCode::OK,
+                format!("hello from {id}, version {version}\n"),
+            ),
         }
     }
 }
@@ -45,13 +50,55 @@ fn is_outage(uptime_s: u64) -> bool {
 }
 
 pub(super) const SAMPLES: &[Sample] = &[
-    Sample { id: "web-1", service: "web", version: STABLE, zone: "eu-a", health: Health::Passing },
-    Sample { id: "web-2", service: "web", version: STABLE, zone: "eu-b", health: Health::Warning },
-    Sample { id: "api-1", service: "api", version: STABLE, zone: "eu-a", health: Health::Passing },
-    Sample { id: "api-2", service: "api", version: STABLE, zone: "eu-b", health: Health::Passing },
-    Sample { id: "api-3", service: "api", version: CANARY, zone: "eu-a", health: Health::Passing },
-    Sample { id: "db", service: "db", version: STABLE, zone: "eu-a", health: Health::Passing },
-    Sample { id: "flaky", service: "flaky", version: STABLE, zone: "eu-b", health: Health::Flaky },
+    Sample {
+        id: "web-1",
+        service: "web",
+        version: STABLE,
+        zone: "eu-a",
+        health: Health::Passing,
+    },
+    Sample {
+        id: "web-2",
+        service: "web",
+        version: STABLE,
+        zone: "eu-b",
+        health: Health::Warning,
+    },
+    Sample {
+        id: "api-1",
+        service: "api",
+        version: STABLE,
+        zone: "eu-a",
+        health: Health::Passing,
+    },
+    Sample {
+        id: "api-2",
+        service: "api",
+        version: STABLE,
+        zone: "eu-b",
+        health: Health::Passing,
+    },
+    Sample {
+        id: "api-3",
+        service: "api",
+        version: CANARY,
+        zone: "eu-a",
+        health: Health::Passing,
+    },
+    Sample {
+        id: "db",
+        service: "db",
+        version: STABLE,
+        zone: "eu-a",
+        health: Health::Passing,
+    },
+    Sample {
+        id: "flaky",
+        service: "flaky",
+        version: STABLE,
+        zone: "eu-b",
+        health: Health::Flaky,
+    },
 ];
 
 /// The versions.
@@ -74,11 +121,22 @@ mod tests {
             (Health::Passing, "/", 200, "hello from a, version 2\n"),
             (Health::Passing, "/health", 200, "a is well\n"),
             (Health::Warning, "/", 200, "hello from a, version 2\n"),
-            (Health::Warning, "/health", 429, "a pretends that it is overloaded\n"),
+            (
+                Health::Warning,
+                "/health",
+                429,
+                "a pretends that it is overloaded\n",
+            ),
             (Health::Flaky, "/", 503, "a is failing on purpose\n"),
             (Health::Flaky, "/health", 503, "a is failing on purpose\n"),
         ] {
-            let sample = Sample { id: "a", service: "api", version: CANARY, zone: "", health };
+            let sample = Sample {
+                id: "a",
+                service: "api",
+                version: CANARY,
+                zone: "",
+                health,
+            };
             let answer = sample.answer(path, HEALTHY_FIRST_S);
             assert_eq!((answer.0.as_u16(), answer.1.as_str()), (status, text));
         }

@@ -68,17 +68,27 @@ Ctrl-C stops everything. To see the log, start the demo with -log-level=info.
 fn addresses(http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
     let mut text = String::new();
     if !http.starts_with("unix://") {
-        text.push_str(&format!("Web UI:   http://{http}{}\n", config.ui.content_path));
-        text.push_str(&format!("HTTP API: curl 'http://{http}/v1/health/service/web?passing'\n"));
+        text.push_str(&format!(
+            "Web UI:   http://{http}{}\n",
+            config.ui.content_path
+        ));
+        text.push_str(&format!(
+            "HTTP API: curl 'http://{http}/v1/health/service/web?passing'\n"
+        ));
     }
     if let Some(dns) = config.network.dns.first() {
         let (address, port, domain) = (dns.ip(), dns.port(), config.dns.domain.trim_matches('.'));
-        text.push_str(&format!("DNS:      dig @{address} -p {port} web.service.{domain} SRV\n"));
+        text.push_str(&format!(
+            "DNS:      dig @{address} -p {port} web.service.{domain} SRV\n"
+        ));
         text.push_str(&format!(
             "Query:    dig @{address} -p {port} {QUERY_NAME}.query.{domain} SRV\n"
         ));
     }
-    if let Some(api) = fleet.upstreams().find(|upstream| upstream.destination == "api") {
+    if let Some(api) = fleet
+        .upstreams()
+        .find(|upstream| upstream.destination == "api")
+    {
         text.push_str(&format!(
             "Canary:   curl -H 'x-canary: yes' http://127.0.0.1:{}/\n",
             api.port
@@ -100,15 +110,23 @@ mod tests {
 
     fn shown(usual_address: &str, http: &str, flags: &str) -> String {
         let words: Vec<String> = flags.split(' ').map(str::to_owned).collect();
-        let config = load(&parse_agent_args(&words).unwrap(), &Machine).unwrap().config;
-        let shell = Shell { program: "tribune".into(), usual_address: usual_address.into() };
+        let config = load(&parse_agent_args(&words).unwrap(), &Machine)
+            .unwrap()
+            .config;
+        let shell = Shell {
+            program: "tribune".into(),
+            usual_address: usual_address.into(),
+        };
         text(&shell, http, &config, &Fleet::open().unwrap())
     }
 
     #[test]
     fn the_program_is_named_so_that_any_shell_finds_it() {
         assert_eq!(invocation("tribune".as_ref()), "tribune");
-        assert_eq!(invocation("/Ann's code/tribune".as_ref()), r"'/Ann'\''s code/tribune'");
+        assert_eq!(
+            invocation("/Ann's code/tribune".as_ref()),
+            r"'/Ann'\''s code/tribune'"
+        );
         let absolute = std::env::current_dir().unwrap().join("debug/tribune");
         assert_eq!(invocation("debug/tribune".as_ref()), invocation(&absolute));
     }
@@ -116,8 +134,14 @@ mod tests {
     #[test]
     fn the_welcome_fits_a_small_terminal() {
         let text = shown(ADDRESS_DEFAULT, ADDRESS_DEFAULT, "-dev");
-        assert!(text.lines().count() < 24 && text.lines().all(|line| line.len() < 80), "{text}");
-        assert!(text.contains("\nWeb UI:   http://127.0.0.1:8500/ui/\n"), "{text}");
+        assert!(
+            text.lines().count() < 24 && text.lines().all(|line| line.len() < 80),
+            "{text}"
+        );
+        assert!(
+            text.contains("\nWeb UI:   http://127.0.0.1:8500/ui/\n"),
+            "{text}"
+        );
         assert!(!text.contains("export"), "{text}");
     }
 
@@ -126,16 +150,28 @@ mod tests {
         let flags = "-dev -client=127.0.0.2 -dns-port=53 -domain=test -ui-content-path=/x/";
         let text = shown(ADDRESS_DEFAULT, "127.0.0.2:80", flags);
         assert!(text.contains(" http://127.0.0.2:80/x/\n"), "{text}");
-        assert!(text.contains("  export CONSUL_HTTP_ADDR=127.0.0.2:80\n"), "{text}");
-        assert!(text.contains("  dig @127.0.0.2 -p 53 web.service.test SRV\n"), "{text}");
+        assert!(
+            text.contains("  export CONSUL_HTTP_ADDR=127.0.0.2:80\n"),
+            "{text}"
+        );
+        assert!(
+            text.contains("  dig @127.0.0.2 -p 53 web.service.test SRV\n"),
+            "{text}"
+        );
         let text = shown(ADDRESS_DEFAULT, "unix:///a b", "-dev -dns-port=-1");
-        assert!(text.contains("  export CONSUL_HTTP_ADDR=unix:'///a b'\n"), "{text}");
+        assert!(
+            text.contains("  export CONSUL_HTTP_ADDR=unix:'///a b'\n"),
+            "{text}"
+        );
         assert!(!text.contains("dig") && !text.contains("Web UI"), "{text}");
     }
 
     #[test]
     fn the_commands_do_not_go_to_the_cluster_that_the_user_works_with() {
         let text = shown("production.example:8500", ADDRESS_DEFAULT, "-dev");
-        assert!(text.contains("  export CONSUL_HTTP_ADDR=127.0.0.1:8500\n"), "{text}");
+        assert!(
+            text.contains("  export CONSUL_HTTP_ADDR=127.0.0.1:8500\n"),
+            "{text}"
+        );
     }
 }

@@ -81,12 +81,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let agent = Arc::new(RemoteAgent::new(client.clone()));
         let running = LoadBalancers::new(agent, observers.clone());
         let (place, expiry) = (Place::default(), JoinSet::new());
-        let mut balancing =
-            Balancing { client, configs, place, running, expiry, reporters: Vec::new() };
+        let mut balancing = Balancing {
+            client,
+            configs,
+            place,
+            running,
+            expiry,
+            reporters: Vec::new(),
+        };
         balancing.place = balancing.read_place().await;
-        balancing.apply(balancing.configs.clone(), ENDING_TIME_MAX).await?;
+        balancing
+            .apply(balancing.configs.clone(), ENDING_TIME_MAX)
+            .await?;
         for (name, address) in balancing.running.addresses() {
-            let name = if name.is_empty() { "the load balancer" } else { &name };
+            let name = if name.is_empty() {
+                "the load balancer"
+            } else {
+                &name
+            };
             console.line(&format!("{name} is at {address}"));
         }
         let mut tasks = JoinSet::new();
@@ -95,11 +107,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             let listener = listen(&address, ENDING_TIME_MAX).await.map_err(failed)?;
             listener.set_nonblocking(true).map_err(failed)?;
             let listener = tokio::net::TcpListener::from_std(listener).map_err(failed)?;
-            tasks.spawn(boxed(async move { status::serve(listener, observers, &telemetry).await }));
+            tasks.spawn(boxed(async move {
+                status::serve(listener, observers, &telemetry).await
+            }));
         }
         let mut reloads = signal(SignalKind::hangup()).map_err(failed)?;
         let mut ends = Ends::listen().map_err(failed)?;
-        let kept = flags.text("config-file").map_or("certificates", |_| "configuration");
+        let kept = flags
+            .text("config-file")
+            .map_or("certificates", |_| "configuration");
         loop {
             let configs = tokio::select! {
                 _ = reloads.recv() => settings::read(flags),
@@ -129,7 +145,10 @@ fn report_reload(console: &mut Console, what: &str, outcome: Result<(), Failure>
     match outcome.map_err(|failure| failure.text.unwrap_or_default()) {
         Ok(()) => tracing::info!("the load balancer has reloaded its {what}"),
         Err(error) => {
-            tracing::error!(error, "the load balancer cannot reload, and keeps its old {what}");
+            tracing::error!(
+                error,
+                "the load balancer cannot reload, and keeps its old {what}"
+            );
             console.error_lines(&format!("Keeping the old {what}: {error}"));
         }
     }
@@ -142,14 +161,21 @@ impl Balancing {
         configs: Vec<BalancerConfig>,
         time_max: Duration,
     ) -> Result<(), Failure> {
-        let owner = Owner::Command { balancers: &configs, place: &self.place };
+        let owner = Owner::Command {
+            balancers: &configs,
+            place: &self.place,
+        };
         let prepared = self.running.prepare(owner, time_max).await;
         let replaced = prepared.and_then(|prepared| self.running.replace(prepared));
         replaced.map_err(|error| Failure::text(error.to_string()))?;
         let certificates = configs.iter().flat_map(expiry::of_balancer);
         self.expiry = JoinSet::new();
-        self.expiry.spawn(boxed(expiry::warn_in_log(certificates.collect())));
-        self.reporters = configs.iter().filter_map(|config| self.reporter(config)).collect();
+        self.expiry
+            .spawn(boxed(expiry::warn_in_log(certificates.collect())));
+        self.reporters = configs
+            .iter()
+            .filter_map(|config| self.reporter(config))
+            .collect();
         self.configs = configs;
         Ok(())
     }
@@ -224,13 +250,24 @@ async fn own_node(client: &Client) -> Option<Instance> {
     let node = client.agent().itself().await.ok()?.config.node_name;
     let row = client.catalog().node(&node).await.ok()?.node;
     let Locality { region, zone } = row.and_then(|row| row.locality).unwrap_or_default();
-    Some(Instance { node, region, zone, ..Instance::default() })
+    Some(Instance {
+        node,
+        region,
+        zone,
+        ..Instance::default()
+    })
 }
 
 async fn own_datacenter(client: &Client) -> Option<String> {
     match client.agent().itself().await {
         Ok(agent) => Some(agent.config.datacenter),
         // This list needs no permission, and starts with the nearest.
-        Err(_) => client.catalog().datacenters().await.ok()?.into_iter().next(),
+        Err(_) => client
+            .catalog()
+            .datacenters()
+            .await
+            .ok()?
+            .into_iter()
+            .next(),
     }
 }

@@ -23,15 +23,20 @@ address of its -status-listen.
 ",
     flags: &[
         FORMAT_FLAG,
-        Flag::text("search", "Only the routes and warnings that contain this text."),
+        Flag::text(
+            "search",
+            "Only the routes and warnings that contain this text.",
+        ),
         STATUS_FLAG,
     ],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };
 
-pub(super) const STATUS_FLAG: Flag =
-    Flag::text("status-addr", "Ask the -status-listen of a separate load balancer, not an agent.");
+pub(super) const STATUS_FLAG: Flag = Flag::text(
+    "status-addr",
+    "Ask the -status-listen of a separate load balancer, not an agent.",
+);
 
 const NO_TABLES: &str = "this address has no tables of routes: it is not the HTTP port of an agent \
                          or the -status-listen of a balancer, or the version there is too old";
@@ -40,7 +45,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let call = Call::new("GET", ROUTES_PATH, "").with("search", flags.text_or("search", ""));
     let reports: Vec<RoutesReport> = ask(console, flags, &call, "Error reading the routes")?;
-    show(console, as_json, &reports, |reports| Vec::from_iter(reports.iter().map(text)).join("\n"));
+    show(console, as_json, &reports, |reports| {
+        Vec::from_iter(reports.iter().map(text)).join("\n")
+    });
     Ok(())
 }
 
@@ -78,23 +85,48 @@ pub(super) fn ask<T: DeserializeOwned>(
 }
 
 fn text(report: &RoutesReport) -> String {
-    let listeners = report.listeners.iter().map(|row| format!("{} at {}", row.name, row.address));
-    let mut text = line(&format!("Listeners: {}", Vec::from_iter(listeners).join(", ")));
-    text.extend(report.problems.iter().map(|problem| line(&format!("Problem: {problem}"))));
+    let listeners = report
+        .listeners
+        .iter()
+        .map(|row| format!("{} at {}", row.name, row.address));
+    let mut text = line(&format!(
+        "Listeners: {}",
+        Vec::from_iter(listeners).join(", ")
+    ));
+    text.extend(
+        report
+            .problems
+            .iter()
+            .map(|problem| line(&format!("Problem: {problem}"))),
+    );
     text.push('\n');
     if report.routes.is_empty() {
         text.push_str("No routes\n");
     } else {
-        let head = ["Match", "Protocol", "Action", "Origin"].map(str::to_owned).to_vec();
-        text += &table(&Vec::from_iter([head].into_iter().chain(report.routes.iter().map(cells))));
+        let head = ["Match", "Protocol", "Action", "Origin"]
+            .map(str::to_owned)
+            .to_vec();
+        text += &table(&Vec::from_iter(
+            [head].into_iter().chain(report.routes.iter().map(cells)),
+        ));
     }
     if !report.warnings.is_empty() {
         text.push_str("\nWarnings:\n");
-        text.extend(report.warnings.iter().map(|warning| line(&format!("  {}", warning.text))));
+        text.extend(
+            report
+                .warnings
+                .iter()
+                .map(|warning| line(&format!("  {}", warning.text))),
+        );
     }
     if !report.certificates.is_empty() {
         text.push_str("\nCertificates:\n");
-        text.extend(report.certificates.iter().map(|row| line(&format!("  {}", certificate(row)))));
+        text.extend(
+            report
+                .certificates
+                .iter()
+                .map(|row| line(&format!("  {}", certificate(row)))),
+        );
     }
     text
 }
@@ -104,15 +136,36 @@ fn cells(route: &RouteRow) -> Vec<String> {
         true => route.protocol.clone(),
         false => format!("{} on {}", route.protocol, route.listeners.join(", ")),
     };
-    let steps = Vec::from_iter(route.steps.iter().chain([&route.action]).map(String::as_str));
-    vec![route.condition.clone(), protocol, steps.join("; "), route.origin.clone()]
+    let steps = Vec::from_iter(
+        route
+            .steps
+            .iter()
+            .chain([&route.action])
+            .map(String::as_str),
+    );
+    vec![
+        route.condition.clone(),
+        protocol,
+        steps.join("; "),
+        route.origin.clone(),
+    ]
 }
 
 pub(super) fn certificate(row: &CertificateRow) -> String {
-    let source = if row.file.is_empty() { "ACME" } else { &row.file };
-    let state =
-        row.expires.as_ref().map_or("none yet".to_owned(), |time| format!("expires {time}"));
-    let problem = if row.problem.is_empty() { String::new() } else { format!("; {}", row.problem) };
+    let source = if row.file.is_empty() {
+        "ACME"
+    } else {
+        &row.file
+    };
+    let state = row
+        .expires
+        .as_ref()
+        .map_or("none yet".to_owned(), |time| format!("expires {time}"));
+    let problem = if row.problem.is_empty() {
+        String::new()
+    } else {
+        format!("; {}", row.problem)
+    };
     format!("{} ({source}): {state}{problem}", row.names.join(", "))
 }
 

@@ -9,80 +9,245 @@ use tribune_config::{AgentArgs, Machine};
 use tribune_sorted::SortedMap;
 
 pub const FLAGS: &[Flag] = &[
-    Flag::text("access-log", "A file for the access log; - for the standard output."),
+    Flag::text(
+        "access-log",
+        "A file for the access log; - for the standard output.",
+    ),
     Flag::text("access-log-format", "text (the default) or json."),
-    Flag::bool("acme-accept-terms", "Order certificates, and accept the terms of the CA."),
-    Flag::text("acme-ca-file", "The CA certificates for -acme-directory; by default the system's."),
-    Flag::text("acme-challenge", "http-01 or tls-alpn-01; by default either."),
-    Flag::text("acme-directory", "The URL of the CA; Let's Encrypt by default."),
-    Flag::text("acme-email", "The contact address of the account at the CA."),
-    Flag::list("allowed-auth-url", "A server that tags may use for forward authentication."),
+    Flag::bool(
+        "acme-accept-terms",
+        "Order certificates, and accept the terms of the CA.",
+    ),
+    Flag::text(
+        "acme-ca-file",
+        "The CA certificates for -acme-directory; by default the system's.",
+    ),
+    Flag::text(
+        "acme-challenge",
+        "http-01 or tls-alpn-01; by default either.",
+    ),
+    Flag::text(
+        "acme-directory",
+        "The URL of the CA; Let's Encrypt by default.",
+    ),
+    Flag::text(
+        "acme-email",
+        "The contact address of the account at the CA.",
+    ),
+    Flag::list(
+        "allowed-auth-url",
+        "A server that tags may use for forward authentication.",
+    ),
     Flag::list(
         "allowed-host",
         "A host that tags may claim, such as *.example.org or SERVICE=HOST.",
     ),
-    Flag::list("allowed-user-file", "A file of users that tags may use for basic authentication."),
-    Flag::text("cert-file", "A certificate (PEM): clients connect by TLS, with -key-file."),
-    Flag::text("certificate-dir", "A directory of certificates, which are chosen by name."),
-    Flag::text("client-ca-file", "The CA certificates for the certificates of clients."),
-    Flag::text("client-certificates", "optional or required; by default only some routes ask."),
-    Flag::list("config-file", "A file or directory with load_balancer blocks; flags override it."),
-    Flag::text("connect-timeout", "How long an instance may take to connect; 1s by default."),
-    Flag::text("continue-timeout", "How long an instance may ignore Expect; 5s by default."),
-    Flag::text("dead-peer-timeout", "When a silent machine counts as dead; 60s by default."),
-    Flag::text("discard-timeout", "How long an answered upload is read on; 30s by default."),
+    Flag::list(
+        "allowed-user-file",
+        "A file of users that tags may use for basic authentication.",
+    ),
+    Flag::text(
+        "cert-file",
+        "A certificate (PEM): clients connect by TLS, with -key-file.",
+    ),
+    Flag::text(
+        "certificate-dir",
+        "A directory of certificates, which are chosen by name.",
+    ),
+    Flag::text(
+        "client-ca-file",
+        "The CA certificates for the certificates of clients.",
+    ),
+    Flag::text(
+        "client-certificates",
+        "optional or required; by default only some routes ask.",
+    ),
+    Flag::list(
+        "config-file",
+        "A file or directory with load_balancer blocks; flags override it.",
+    ),
+    Flag::text(
+        "connect-timeout",
+        "How long an instance may take to connect; 1s by default.",
+    ),
+    Flag::text(
+        "continue-timeout",
+        "How long an instance may ignore Expect; 5s by default.",
+    ),
+    Flag::text(
+        "dead-peer-timeout",
+        "When a silent machine counts as dead; 60s by default.",
+    ),
+    Flag::text(
+        "discard-timeout",
+        "How long an answered upload is read on; 30s by default.",
+    ),
     Flag::text(
         "drain-timeout",
         "How long requests may take to finish at shutdown; 30s by default.",
     ),
-    Flag::text("fabio-prefix", "How Fabio's tags begin; urlprefix- by default."),
-    Flag::text("filter", "Only instances for which this filter expression is true."),
-    Flag::text("half-close-timeout", "How long a half-closed client waits; 30s by default."),
-    Flag::text("handshake-timeout", "The time to begin TLS or HTTP/2; 10s by default."),
-    Flag::text("hash-on", "client, header:NAME or cookie:NAME, for -policy=hash."),
-    Flag::text("idle-timeout", "How long an idle client stays connected; 125s by default."),
+    Flag::text(
+        "fabio-prefix",
+        "How Fabio's tags begin; urlprefix- by default.",
+    ),
+    Flag::text(
+        "filter",
+        "Only instances for which this filter expression is true.",
+    ),
+    Flag::text(
+        "half-close-timeout",
+        "How long a half-closed client waits; 30s by default.",
+    ),
+    Flag::text(
+        "handshake-timeout",
+        "The time to begin TLS or HTTP/2; 10s by default.",
+    ),
+    Flag::text(
+        "hash-on",
+        "client, header:NAME or cookie:NAME, for -policy=hash.",
+    ),
+    Flag::text(
+        "idle-timeout",
+        "How long an idle client stays connected; 125s by default.",
+    ),
     Flag::text(
         "instance-ca-file",
         "The CA certificates for -instance-tls; by default the system's.",
     ),
-    Flag::text("instance-idle-timeout", "How long an idle connection is reused; 4s by default."),
-    Flag::text("instance-server-name", "The name in the certificates of instances."),
-    Flag::bool("instance-skip-verify", "Accept any certificate of an instance."),
+    Flag::text(
+        "instance-idle-timeout",
+        "How long an idle connection is reused; 4s by default.",
+    ),
+    Flag::text(
+        "instance-server-name",
+        "The name in the certificates of instances.",
+    ),
+    Flag::bool(
+        "instance-skip-verify",
+        "Accept any certificate of an instance.",
+    ),
     Flag::bool("instance-tls", "Connect to the instances over TLS."),
     Flag::text("key-file", "The key of -cert-file (PEM)."),
-    Flag::text("listen", "The address for clients, such as :8080 or 127.0.0.1:8080."),
+    Flag::text(
+        "listen",
+        "The address for clients, such as :8080 or 127.0.0.1:8080.",
+    ),
     Flag::text("listen-https", "The address for HTTPS, such as :443."),
-    Flag::uint("max-connections", "Maximum connections and HTTP/2 requests; 10000 by default."),
-    Flag::uint("max-header-bytes", "Maximum size of a message's head; 65536 by default."),
-    Flag::uint("max-headers", "Maximum headers in a message of HTTP/1.1; 100 by default."),
-    Flag::uint("max-requests", "Maximum concurrent requests per instance; 1024 by default."),
-    Flag::uint("max-retry-bytes", "Maximum size of a body that is retried; 65536 by default."),
-    Flag::uint("max-streams", "Maximum requests on one HTTP/2 connection; 1024 by default."),
-    Flag::text("mesh-service", "The balancer's own name for calls into the mesh."),
-    Flag::text("otlp-endpoint", "The URL of a collector for traces, by OTLP over HTTP."),
-    Flag::text("policy", "round_robin (the default), least_requests or hash."),
-    Flag::text("prefer", "any (the default), or the same region, zone or node."),
+    Flag::uint(
+        "max-connections",
+        "Maximum connections and HTTP/2 requests; 10000 by default.",
+    ),
+    Flag::uint(
+        "max-header-bytes",
+        "Maximum size of a message's head; 65536 by default.",
+    ),
+    Flag::uint(
+        "max-headers",
+        "Maximum headers in a message of HTTP/1.1; 100 by default.",
+    ),
+    Flag::uint(
+        "max-requests",
+        "Maximum concurrent requests per instance; 1024 by default.",
+    ),
+    Flag::uint(
+        "max-retry-bytes",
+        "Maximum size of a body that is retried; 65536 by default.",
+    ),
+    Flag::uint(
+        "max-streams",
+        "Maximum requests on one HTTP/2 connection; 1024 by default.",
+    ),
+    Flag::text(
+        "mesh-service",
+        "The balancer's own name for calls into the mesh.",
+    ),
+    Flag::text(
+        "otlp-endpoint",
+        "The URL of a collector for traces, by OTLP over HTTP.",
+    ),
+    Flag::text(
+        "policy",
+        "round_robin (the default), least_requests or hash.",
+    ),
+    Flag::text(
+        "prefer",
+        "any (the default), or the same region, zone or node.",
+    ),
     Flag::text("protocol", "http (the default) or tcp."),
-    Flag::list("proxy-protocol-from", "A network whose connections use the PROXY protocol."),
-    Flag::uint("public-https-port", "The port for redirects to HTTPS, if clients see another one."),
-    Flag::bool("redirect-to-https", "Redirect the requests at -listen to HTTPS."),
+    Flag::list(
+        "proxy-protocol-from",
+        "A network whose connections use the PROXY protocol.",
+    ),
+    Flag::uint(
+        "public-https-port",
+        "The port for redirects to HTTPS, if clients see another one.",
+    ),
+    Flag::bool(
+        "redirect-to-https",
+        "Redirect the requests at -listen to HTTPS.",
+    ),
     Flag::bool("request-id", "Give each request an X-Request-Id."),
-    Flag::text("request-timeout", "The time for a response with its retries; none by default."),
-    Flag::text("response-timeout", "How long to wait for a response to start; 60s by default."),
-    Flag::uint("retries", "How many times to retry a request, if that is safe; 2 by default."),
-    Flag::bool("routes-from-tags", "Take routes from the Fabio and Traefik tags of all services."),
-    Flag::text("send-timeout", "How long a client may read nothing; no limit by default."),
-    Flag::text("service", "The name of the service; * for the one that the host names."),
-    Flag::text("slow-start", "How long a new instance takes to reach its full share."),
-    Flag::text("status-listen", "Where to show the status, such as 127.0.0.1:8081."),
-    Flag::uint("stream-window-bytes", "The window of an HTTP/2 stream; 262144 by default."),
+    Flag::text(
+        "request-timeout",
+        "The time for a response with its retries; none by default.",
+    ),
+    Flag::text(
+        "response-timeout",
+        "How long to wait for a response to start; 60s by default.",
+    ),
+    Flag::uint(
+        "retries",
+        "How many times to retry a request, if that is safe; 2 by default.",
+    ),
+    Flag::bool(
+        "routes-from-tags",
+        "Take routes from the Fabio and Traefik tags of all services.",
+    ),
+    Flag::text(
+        "send-timeout",
+        "How long a client may read nothing; no limit by default.",
+    ),
+    Flag::text(
+        "service",
+        "The name of the service; * for the one that the host names.",
+    ),
+    Flag::text(
+        "slow-start",
+        "How long a new instance takes to reach its full share.",
+    ),
+    Flag::text(
+        "status-listen",
+        "Where to show the status, such as 127.0.0.1:8081.",
+    ),
+    Flag::uint(
+        "stream-window-bytes",
+        "The window of an HTTP/2 stream; 262144 by default.",
+    ),
     Flag::list("tag", "A tag that instances must have; may be repeated."),
-    Flag::text("trace-sample", "The fraction of requests that is traced; 1 by default."),
-    Flag::text("traefik-default-rule", "The rule of a Traefik router that has none."),
-    Flag::bool("traefik-enable-by-default", "Read Traefik's tags without traefik.enable=true."),
-    Flag::text("traefik-prefix", "How Traefik's tags begin; traefik by default."),
-    Flag::list("traefik-shared-from", "A service whose Traefik definitions others may use."),
-    Flag::list("trusted-proxy", "A network whose X-Forwarded-For is trusted, such as 10.0.0.0/8."),
+    Flag::text(
+        "trace-sample",
+        "The fraction of requests that is traced; 1 by default.",
+    ),
+    Flag::text(
+        "traefik-default-rule",
+        "The rule of a Traefik router that has none.",
+    ),
+    Flag::bool(
+        "traefik-enable-by-default",
+        "Read Traefik's tags without traefik.enable=true.",
+    ),
+    Flag::text(
+        "traefik-prefix",
+        "How Traefik's tags begin; traefik by default.",
+    ),
+    Flag::list(
+        "traefik-shared-from",
+        "A service whose Traefik definitions others may use.",
+    ),
+    Flag::list(
+        "trusted-proxy",
+        "A network whose X-Forwarded-For is trusted, such as 10.0.0.0/8.",
+    ),
 ];
 
 /// The balancers of the flags, and of the files that they name.
@@ -95,11 +260,16 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
             Err(error) => Err(Failure::with_usage(error.to_string())),
         };
     }
-    let args = AgentArgs { config_paths, ..AgentArgs::default() };
+    let args = AgentArgs {
+        config_paths,
+        ..AgentArgs::default()
+    };
     let blocks = tribune_config::load_balancer_blocks(&args, &Machine);
     let blocks = blocks.map_err(|errors| Failure::multiline(errors.to_string()))?;
     if blocks.is_empty() {
-        return Err(Failure::text("the files of -config-file have no load_balancer block"));
+        return Err(Failure::text(
+            "the files of -config-file have no load_balancer block",
+        ));
     }
     let parse = |(at, block)| {
         parse(block, flags).map_err(|error| Failure::text(format!("load_balancer[{at}]: {error}")))
@@ -115,10 +285,13 @@ pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool 
 
 fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerError> {
     if let Some(keys) = block.as_object_mut() {
-        for flag in
-            FLAGS.iter().filter(|flag| !["config-file", "status-listen"].contains(&flag.name))
+        for flag in FLAGS
+            .iter()
+            .filter(|flag| !["config-file", "status-listen"].contains(&flag.name))
         {
-            value_of(flag, flags).into_iter().for_each(|value| set(keys, flag.name, value));
+            value_of(flag, flags)
+                .into_iter()
+                .for_each(|value| set(keys, flag.name, value));
         }
     }
     let config = BalancerConfig::parse(&block)?;
@@ -144,7 +317,9 @@ fn value_of(flag: &Flag, flags: &Parsed) -> Option<Value> {
             }
             by_service.into_iter().collect()
         }
-        (_, "trace-sample") => text.parse::<f64>().map_or_else(|_| text.into(), Value::from),
+        (_, "trace-sample") => text
+            .parse::<f64>()
+            .map_or_else(|_| text.into(), Value::from),
         (Kind::List, _) => flags.list(flag.name).into(),
         (Kind::Uint, _) => flags.uint(flag.name)?.into(),
         (Kind::Bool, _) => flags.bool(flag.name).into(),
@@ -176,7 +351,10 @@ fn set(block: &mut Map<String, Value>, flag: &str, value: Value) {
         Some(Value::Array(parts)) => parts,
         part => Vec::from_iter(part),
     };
-    parts.iter_mut().filter_map(Value::as_object_mut).for_each(|part| drop(part.remove(key)));
+    parts
+        .iter_mut()
+        .filter_map(Value::as_object_mut)
+        .for_each(|part| drop(part.remove(key)));
     parts.push(json!({ key: value }));
     block.insert(inner.to_owned(), parts.into());
 }
@@ -216,12 +394,18 @@ mod tests {
             json!({ "listen": ":80", "service": "web", "instance_tls": true, "tags": ["a"],
                     "access_log": { "path": "a.log", "format": format } })
         };
-        assert_eq!(parsed(block("text"), "-access-log-format=json"), parsed(block("json"), ""));
+        assert_eq!(
+            parsed(block("text"), "-access-log-format=json"),
+            parsed(block("json"), "")
+        );
     }
 
     #[test]
     fn the_flags_of_a_plain_balancer_make_no_front_door() {
-        let config = parsed(json!({}), "-service=web -listen=:80 -tag=a -datacenter=west");
+        let config = parsed(
+            json!({}),
+            "-service=web -listen=:80 -tag=a -datacenter=west",
+        );
         let block = json!({ "service": "web", "listen": ":80", "tags": ["a"] });
         assert_eq!(
             config,

@@ -28,8 +28,14 @@ For a separate `{program} lb`, give the address of its -status-listen.
     flags: &[
         Flag::text("client", "The IP address of the client."),
         FORMAT_FLAG,
-        Flag::list("header", "A header of the request, as NAME: VALUE; may be repeated."),
-        Flag::text("listener", "The name of the listener; by default the one for the URL."),
+        Flag::list(
+            "header",
+            "A header of the request, as NAME: VALUE; may be repeated.",
+        ),
+        Flag::text(
+            "listener",
+            "The name of the listener; by default the one for the URL.",
+        ),
         Flag::text("method", "The method of the request; GET by default."),
         STATUS_FLAG,
     ],
@@ -44,7 +50,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let mut call = Call::new("GET", URL_PATH, "").with("url", url);
     for name in ["client", "header", "listener", "method"] {
-        call = flags.list(name).iter().fold(call, |call, value| call.with(name, value));
+        call = flags
+            .list(name)
+            .iter()
+            .fold(call, |call, value| call.with(name, value));
     }
     let deadline = Instant::now() + PENDING_TIME_MAX;
     let reports = loop {
@@ -54,8 +63,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         std::thread::sleep(PENDING_PAUSE);
     };
-    show(console, as_json, &reports, |reports| Vec::from_iter(reports.iter().map(text)).join("\n"));
-    if reports.iter().any(is_served) { Ok(()) } else { Err(Failure::code(1)) }
+    show(console, as_json, &reports, |reports| {
+        Vec::from_iter(reports.iter().map(text)).join("\n")
+    });
+    if reports.iter().any(is_served) {
+        Ok(())
+    } else {
+        Err(Failure::code(1))
+    }
 }
 
 fn is_served(report: &UrlReport) -> bool {
@@ -74,17 +89,35 @@ fn text(report: &UrlReport) -> String {
         Some(status) => format!("{status}, {}", why.summary),
         None if report.is_pending => format!("{}, but its instances cannot be read", why.summary),
         None if report.uses_last_resort() => {
-            format!("{}; all instances have failed, so it tries one anyway", why.summary)
+            format!(
+                "{}; all instances have failed, so it tries one anyway",
+                why.summary
+            )
         }
         None if report.lacks_instances() => format!("{}, but no instance can take it", why.summary),
         None => why.summary.clone(),
     };
-    let mut rows =
-        vec![("Result", result), ("Listener", format!("{} at {}", why.listener, report.listen))];
-    rows.extend(report.problems.iter().map(|problem| ("Problem", problem.clone())));
-    rows.extend(report.certificate.iter().map(|row| ("Certificate", certificate(row))));
+    let mut rows = vec![
+        ("Result", result),
+        ("Listener", format!("{} at {}", why.listener, report.listen)),
+    ];
+    rows.extend(
+        report
+            .problems
+            .iter()
+            .map(|problem| ("Problem", problem.clone())),
+    );
+    rows.extend(
+        report
+            .certificate
+            .iter()
+            .map(|row| ("Certificate", certificate(row))),
+    );
     if let Some(route) = &why.route {
-        rows.extend([("Route", route.condition.clone()), ("Origin", route.origin.clone())]);
+        rows.extend([
+            ("Route", route.condition.clone()),
+            ("Origin", route.origin.clone()),
+        ]);
     }
     rows.extend(why.steps.iter().map(|step| match step.effect.as_str() {
         "" => ("Step", step.step.clone()),
@@ -100,10 +133,17 @@ fn text(report: &UrlReport) -> String {
         });
     }
     let rivals = why.rivals.iter();
+    rows.extend(rivals.map(|rival| {
+        (
+            "Not taken",
+            format!("{}: {}", rival.route.origin, rival.reason),
+        )
+    }));
     rows.extend(
-        rivals.map(|rival| ("Not taken", format!("{}: {}", rival.route.origin, rival.reason))),
+        why.warnings
+            .iter()
+            .map(|warning| ("Warning", warning.text.clone())),
     );
-    rows.extend(why.warnings.iter().map(|warning| ("Warning", warning.text.clone())));
     block(&rows)
 }
 
@@ -119,8 +159,10 @@ mod tests {
 
     #[test]
     fn an_obstacle_comes_before_the_result_of_the_route() {
-        let mut report =
-            UrlReport { obstacle: "no certificate".to_owned(), ..UrlReport::default() };
+        let mut report = UrlReport {
+            obstacle: "no certificate".to_owned(),
+            ..UrlReport::default()
+        };
         report.explanation.outcome = Outcome::Redirect;
         assert!(!is_served(&report) && text(&report).contains("no certificate"));
     }
@@ -140,13 +182,26 @@ mod tests {
             (vec![critical], "no instance can take it", 1),
             (Vec::new(), "no instance can take it", 0),
         ] {
-            let backends = vec![BalancedService { instances, ..BalancedService::default() }];
-            let mut report = UrlReport { backends, ..UrlReport::default() };
+            let backends = vec![BalancedService {
+                instances,
+                ..BalancedService::default()
+            }];
+            let mut report = UrlReport {
+                backends,
+                ..UrlReport::default()
+            };
             report.explanation.outcome = Outcome::Forward;
             report.explanation.summary = "forward to web".to_owned();
             let shown = text(&report);
-            assert!(shown.contains(result) && shown.matches("Unused").count() == unused, "{shown}");
-            assert_eq!(is_served(&report), !result.starts_with("no instance"), "{shown}");
+            assert!(
+                shown.contains(result) && shown.matches("Unused").count() == unused,
+                "{shown}"
+            );
+            assert_eq!(
+                is_served(&report),
+                !result.starts_with("no instance"),
+                "{shown}"
+            );
         }
     }
 }

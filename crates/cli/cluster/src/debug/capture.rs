@@ -38,14 +38,28 @@ impl<'a> Capture<'a> {
         (duration, interval): (Duration, Duration),
     ) -> Self {
         let (written_bytes, problems) = Default::default();
-        Capture { client, folder, targets, duration, interval, written_bytes, problems }
+        Capture {
+            client,
+            folder,
+            targets,
+            duration,
+            interval,
+            written_bytes,
+            problems,
+        }
     }
 
     pub async fn all(&self) {
         tokio::join!(
             self.target("agent", self.agent()),
-            self.target("host", self.fetch("host", "host.json", "/v1/agent/host?pretty")),
-            self.target("members", self.fetch("members", "members.json", "/v1/agent/members")),
+            self.target(
+                "host",
+                self.fetch("host", "host.json", "/v1/agent/host?pretty")
+            ),
+            self.target(
+                "members",
+                self.fetch("members", "members.json", "/v1/agent/members")
+            ),
             self.target("metrics", self.metrics()),
             self.target(
                 "logs",
@@ -68,7 +82,11 @@ impl<'a> Capture<'a> {
     async fn agent(&self) -> CaptureResult {
         let answer = self.client.get("/v1/agent/self").await?;
         self.append("agent", "agent.json", redact::agent(&answer)?.as_bytes())?;
-        match self.client.get("/v1/agent/load-balancers/routes?pretty").await {
+        match self
+            .client
+            .get("/v1/agent/load-balancers/routes?pretty")
+            .await
+        {
             Ok(tables) => self.append("agent", "routes.json", redact::routes(&tables).as_bytes()),
             // Consul and earlier versions have no tables of routes.
             Err(why) if why.status() == Some(404) => Ok(()),
@@ -77,14 +95,21 @@ impl<'a> Capture<'a> {
     }
 
     async fn metrics(&self) -> CaptureResult {
-        self.fetch("metrics", "metrics.json", "/v1/agent/metrics").await?;
+        self.fetch("metrics", "metrics.json", "/v1/agent/metrics")
+            .await?;
         self.append("metrics", "metrics.json", b"\n")?;
-        self.follow("metrics", "metrics.json", "/v1/agent/metrics/stream").await
+        self.follow("metrics", "metrics.json", "/v1/agent/metrics/stream")
+            .await
     }
 
     /// One folder for each interval, so that an early end keeps the earlier ones.
     async fn profiles(&self) -> CaptureResult {
-        if self.client.get("/debug/pprof/").await.is_err_and(|why| why.status() == Some(404)) {
+        if self
+            .client
+            .get("/debug/pprof/")
+            .await
+            .is_err_and(|why| why.status() == Some(404))
+        {
             return Err("set enable_debug = true and reload the agent to get profiles".into());
         }
         let (mut next, seconds) = (Instant::now(), self.interval.as_secs());
@@ -92,11 +117,17 @@ impl<'a> Capture<'a> {
         while next + self.interval <= end && Instant::now() < end {
             sleep_until(next).await;
             next += self.interval;
-            let time = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ").to_string();
+            let time = jiff::Timestamp::now()
+                .strftime("%Y-%m-%dT%H-%M-%SZ")
+                .to_string();
             fs::create_dir_all(self.folder.join(&time))?;
             let fetch = async |file: &str, name: String| {
-                self.fetch("pprof", &format!("{time}/{file}"), &format!("/debug/pprof/{name}"))
-                    .await
+                self.fetch(
+                    "pprof",
+                    &format!("{time}/{file}"),
+                    &format!("/debug/pprof/{name}"),
+                )
+                .await
             };
             tokio::try_join!(
                 fetch("heap.prof", "heap".to_owned()),
@@ -109,7 +140,15 @@ impl<'a> Capture<'a> {
     }
 
     async fn fetch(&self, target: &'static str, file: &str, path: &str) -> CaptureResult {
-        self.append(target, file, &self.client.get(path).timeout(self.interval + LATE_MAX).await?)
+        self.append(
+            target,
+            file,
+            &self
+                .client
+                .get(path)
+                .timeout(self.interval + LATE_MAX)
+                .await?,
+        )
     }
 
     /// Writes the lines of an answer without an end, for the duration.
@@ -120,7 +159,10 @@ impl<'a> Capture<'a> {
             let mut rest = Vec::new();
             while let Some(part) = stream.next().await?.filter(|_| rest.len() < FILE_BYTES_MAX) {
                 rest.extend_from_slice(&part);
-                let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+                let end = rest
+                    .iter()
+                    .rposition(|byte| *byte == b'\n')
+                    .map_or(0, |at| at + 1);
                 let lines = redact::log(&String::from_utf8_lossy(rest.drain(..end).as_slice()));
                 self.append(target, file, lines.as_bytes())?;
             }
@@ -136,7 +178,10 @@ impl<'a> Capture<'a> {
         if *written > FILE_BYTES_MAX {
             return Err(format!("the limit of {} MiB is reached", FILE_BYTES_MAX >> 20).into());
         }
-        let mut file = File::options().create(true).append(true).open(self.folder.join(file))?;
+        let mut file = File::options()
+            .create(true)
+            .append(true)
+            .open(self.folder.join(file))?;
         Ok(file.write_all(bytes)?)
     }
 }

@@ -30,10 +30,22 @@ stops early and keeps what was captured.
     $ {program} debug -duration=1m
 ",
     flags: &[
-        Flag::bool("archive", "Write a tar.gz file instead of a directory; true by default."),
-        Flag::list("capture", "Only these: agent, host, members, metrics, logs or pprof."),
-        Flag::text("duration", "How long to capture: 10s to 1h, and 5m by default."),
-        Flag::text("interval", "The time between profiles: at least 5s, and 30s by default."),
+        Flag::bool(
+            "archive",
+            "Write a tar.gz file instead of a directory; true by default.",
+        ),
+        Flag::list(
+            "capture",
+            "Only these: agent, host, members, metrics, logs or pprof.",
+        ),
+        Flag::text(
+            "duration",
+            "How long to capture: 10s to 1h, and 5m by default.",
+        ),
+        Flag::text(
+            "interval",
+            "The time between profiles: at least 5s, and 30s by default.",
+        ),
         Flag::text("output", "The name of the archive, without .tar.gz."),
     ],
     word_rule: WordRule::CountedByCommand,
@@ -50,8 +62,12 @@ const INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let invalid = |why: &str| Failure::text(format!("Capture validation failed: {why}"));
-    let duration = flags.duration("duration")?.unwrap_or(Duration::from_secs(300));
-    let interval = flags.duration("interval")?.unwrap_or(duration.min(Duration::from_secs(30)));
+    let duration = flags
+        .duration("duration")?
+        .unwrap_or(Duration::from_secs(300));
+    let interval = flags
+        .duration("interval")?
+        .unwrap_or(duration.min(Duration::from_secs(30)));
     if !(DURATION_MIN..=DURATION_MAX).contains(&duration) {
         return Err(invalid("the duration must be between 10s and 1h"));
     }
@@ -59,26 +75,47 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(invalid("the interval must be between 5s and the duration"));
     }
     if !flags.words.is_empty() {
-        return Err(Failure::text("==> debug: Too many arguments provided, expected 0"));
+        return Err(Failure::text(
+            "==> debug: Too many arguments provided, expected 0",
+        ));
     }
     let targets = targets(flags).map_err(|word| invalid(&format!("target not found: {word}")))?;
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ");
     let name = format!("{}-debug-{now}", console.program());
-    let name = flags.text_or("output", &name).trim_end_matches('/').trim_end_matches(".tar.gz");
+    let name = flags
+        .text_or("output", &name)
+        .trim_end_matches('/')
+        .trim_end_matches(".tar.gz");
     let is_archive = flags.text("archive").is_none() || flags.bool("archive");
-    let path = PathBuf::from(if is_archive { format!("{name}.tar.gz") } else { name.to_owned() });
+    let path = PathBuf::from(if is_archive {
+        format!("{name}.tar.gz")
+    } else {
+        name.to_owned()
+    });
     if path.exists() {
         return Err(invalid(&format!("{} exists already", path.display())));
     }
     let unwritable = |error: io::Error| {
-        Failure::text(format!("Error writing {}: {}", path.display(), io_text(&error)))
+        Failure::text(format!(
+            "Error writing {}: {}",
+            path.display(),
+            io_text(&error)
+        ))
     };
     let mut folder = tempfile::Builder::new();
     folder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    let folder = folder.tempdir_in(path.with_file_name(".")).map_err(unwritable)?;
+    let folder = folder
+        .tempdir_in(path.with_file_name("."))
+        .map_err(unwritable)?;
     let client = console.client(flags)?;
-    console.wait(client.agent().itself(), "Capture validation failed: error querying the agent")?;
-    console.line(&format!("Capturing {} for up to {duration:?}", targets.join(", ")));
+    console.wait(
+        client.agent().itself(),
+        "Capture validation failed: error querying the agent",
+    )?;
+    console.line(&format!(
+        "Capturing {} for up to {duration:?}",
+        targets.join(", ")
+    ));
     let capture = Capture::new(client, folder.path(), &targets, (duration, interval));
     runtime()?.block_on(async {
         let mut signals = Signals::listen()?;
@@ -89,7 +126,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Ok(())
     })?;
     let problems = capture.problems.into_inner();
-    problems.iter().for_each(|problem| console.error(&format!("Incomplete: {problem}")));
+    problems
+        .iter()
+        .for_each(|problem| console.error(&format!("Incomplete: {problem}")));
     let (duration, interval) = (format!("{duration:?}"), format!("{interval:?}"));
     let index = json!({ "Duration": duration, "Interval": interval, "Targets": targets });
     std::fs::write(folder.path().join("index.json"), index.to_string()).map_err(unwritable)?;
@@ -104,10 +143,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// The error is a word that is not a target.
 fn targets(flags: &Parsed) -> Result<Vec<&str>, &str> {
-    let words = flags.list("capture").iter().flat_map(|list| list.split(','));
+    let words = flags
+        .list("capture")
+        .iter()
+        .flat_map(|list| list.split(','));
     // Older versions of Consul have this name.
-    let words: Vec<_> =
-        words.map(|word| if word == "cluster" { "members" } else { word }).collect();
+    let words: Vec<_> = words
+        .map(|word| if word == "cluster" { "members" } else { word })
+        .collect();
     match words.iter().find(|word| !TARGETS.contains(word)) {
         Some(unknown) => Err(unknown),
         None if words.is_empty() => Ok(TARGETS.into()),

@@ -7,14 +7,26 @@ use regex_lite::Regex;
 use serde_json::Value;
 
 /// The only texts that stay in the definitions of services, checks and watches.
-const SHOWN: [&str; 9] =
-    ["ID", "Name", "ServiceID", "Kind", "Interval", "Timeout", "TTL", "Status", "type"];
+const SHOWN: [&str; 9] = [
+    "ID",
+    "Name",
+    "ServiceID",
+    "Kind",
+    "Interval",
+    "Timeout",
+    "TTL",
+    "Status",
+    "type",
+];
 
 /// The answer of `agent/self`.
 pub(super) fn agent(answer: &[u8]) -> serde_json::Result<String> {
     let mut agent: Value = serde_json::from_slice(answer)?;
     for name in ["Services", "Checks", "Watches"] {
-        agent.pointer_mut(&format!("/DebugConfig/{name}")).into_iter().for_each(hide_texts);
+        agent
+            .pointer_mut(&format!("/DebugConfig/{name}"))
+            .into_iter()
+            .for_each(hide_texts);
     }
     Ok(with_hosts_only(&serde_json::to_string_pretty(&agent)?))
 }
@@ -27,10 +39,14 @@ pub fn routes(answer: &[u8]) -> String {
         // The value is escaped twice: in the condition, and in JSON.
         let exact = r#"is \\"(?:\\\\(?:\\.|[^"\\])|\\[^"\\]|[^"\\])*\\""#;
         let pattern = r#"matches (?:\\.|[^"\\])*"#;
-        Regex::new(&format!(r#"((?:header|parameter) (?:\\.|[^"\\])*?) (?:{exact}|{pattern})"#))
+        Regex::new(&format!(
+            r#"((?:header|parameter) (?:\\.|[^"\\])*?) (?:{exact}|{pattern})"#
+        ))
     });
     let text = String::from_utf8_lossy(answer);
-    let hidden = VALUE.as_ref().map(|value| value.replace_all(&text, "$1 has a hidden value"));
+    let hidden = VALUE
+        .as_ref()
+        .map(|value| value.replace_all(&text, "$1 has a hidden value"));
     with_hosts_only(&hidden.unwrap_or_default())
 }
 
@@ -47,7 +63,9 @@ fn hide_texts(value: &mut Value) {
         Value::String(text) if !text.is_empty() => *value = "hidden".into(),
         Value::Array(items) => items.iter_mut().for_each(hide_texts),
         Value::Object(fields) => {
-            let others = fields.iter_mut().filter(|(name, _)| !SHOWN.contains(&name.as_str()));
+            let others = fields
+                .iter_mut()
+                .filter(|(name, _)| !SHOWN.contains(&name.as_str()));
             others.for_each(|(_, value)| hide_texts(value));
         }
         _ => {}
@@ -58,5 +76,7 @@ fn hide_texts(value: &mut Value) {
 fn with_hosts_only(text: &str) -> String {
     static URL: LazyLock<Result<Regex, regex_lite::Error>> =
         LazyLock::new(|| Regex::new(r#"(?i)(https?://)(?:[^\s"/]*@)?([^\s"\\/?#]*)[^\s"\\]*"#));
-    URL.as_ref().map(|url| url.replace_all(text, "$1$2").into_owned()).unwrap_or_default()
+    URL.as_ref()
+        .map(|url| url.replace_all(text, "$1$2").into_owned())
+        .unwrap_or_default()
 }

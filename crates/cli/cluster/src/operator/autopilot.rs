@@ -45,17 +45,38 @@ Changes settings of autopilot. Settings that you omit are left unchanged.
     $ {program} operator autopilot set-config -cleanup-dead-servers=false
 ",
     flags: &[
-        Flag::bool("cleanup-dead-servers", "Remove servers that are gone and have a replacement."),
-        Flag::text("last-contact-threshold", "A server that is silent for longer is unhealthy."),
-        Flag::count("max-trailing-logs", "How many log entries a healthy server may lag."),
-        Flag::count("min-quorum", "The minimum number of running voters to keep."),
+        Flag::bool(
+            "cleanup-dead-servers",
+            "Remove servers that are gone and have a replacement.",
+        ),
+        Flag::text(
+            "last-contact-threshold",
+            "A server that is silent for longer is unhealthy.",
+        ),
+        Flag::count(
+            "max-trailing-logs",
+            "How many log entries a healthy server may lag.",
+        ),
+        Flag::count(
+            "min-quorum",
+            "The minimum number of running voters to keep.",
+        ),
         Flag::text(
             "server-stabilization-time",
             "How long a server must be healthy before it votes.",
         ),
-        Flag::text("redundancy-zone-tag", "Has an effect only in Consul Enterprise."),
-        Flag::bool("disable-upgrade-migration", "Has an effect only in Consul Enterprise."),
-        Flag::text("upgrade-version-tag", "Has an effect only in Consul Enterprise."),
+        Flag::text(
+            "redundancy-zone-tag",
+            "Has an effect only in Consul Enterprise.",
+        ),
+        Flag::bool(
+            "disable-upgrade-migration",
+            "Has an effect only in Consul Enterprise.",
+        ),
+        Flag::text(
+            "upgrade-version-tag",
+            "Has an effect only in Consul Enterprise.",
+        ),
     ],
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(set_config),
@@ -81,14 +102,32 @@ fn get_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let found = client.operator().autopilot();
     let found = console.wait(found, "Error querying Autopilot configuration")?;
-    console.line(&format!("CleanupDeadServers = {}", found.cleanup_dead_servers));
-    console.line(&format!("LastContactThreshold = {}", found.last_contact_threshold));
+    console.line(&format!(
+        "CleanupDeadServers = {}",
+        found.cleanup_dead_servers
+    ));
+    console.line(&format!(
+        "LastContactThreshold = {}",
+        found.last_contact_threshold
+    ));
     console.line(&format!("MaxTrailingLogs = {}", found.max_trailing_logs));
     console.line(&format!("MinQuorum = {}", found.min_quorum));
-    console.line(&format!("ServerStabilizationTime = {}", found.server_stabilization_time));
-    console.line(&format!("RedundancyZoneTag = {:?}", found.redundancy_zone_tag));
-    console.line(&format!("DisableUpgradeMigration = {}", found.disable_upgrade_migration));
-    console.line(&format!("UpgradeVersionTag = {:?}", found.upgrade_version_tag));
+    console.line(&format!(
+        "ServerStabilizationTime = {}",
+        found.server_stabilization_time
+    ));
+    console.line(&format!(
+        "RedundancyZoneTag = {:?}",
+        found.redundancy_zone_tag
+    ));
+    console.line(&format!(
+        "DisableUpgradeMigration = {}",
+        found.disable_upgrade_migration
+    ));
+    console.line(&format!(
+        "UpgradeVersionTag = {:?}",
+        found.upgrade_version_tag
+    ));
     Ok(())
 }
 
@@ -112,20 +151,40 @@ fn set_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// Replaces the settings that have a flag.
 fn change(settings: &mut AutopilotConfiguration, flags: &Parsed) -> Result<(), Failure> {
     let duration = |name: &str, setting: &mut GoDuration| {
-        let Some(text) = flags.text(name) else { return Ok(()) };
+        let Some(text) = flags.text(name) else {
+            return Ok(());
+        };
         let why = |error| format!("invalid value {text:?} for flag -{name}: {error}");
-        *setting = text.parse().map_err(|error| Failure::with_usage(why(error)))?;
+        *setting = text
+            .parse()
+            .map_err(|error| Failure::with_usage(why(error)))?;
         Ok(())
     };
-    duration("last-contact-threshold", &mut settings.last_contact_threshold)?;
-    duration("server-stabilization-time", &mut settings.server_stabilization_time)?;
+    duration(
+        "last-contact-threshold",
+        &mut settings.last_contact_threshold,
+    )?;
+    duration(
+        "server-stabilization-time",
+        &mut settings.server_stabilization_time,
+    )?;
     let flag = |name: &str, setting: &mut bool| {
-        *setting = if flags.text(name).is_some() { flags.bool(name) } else { *setting };
+        *setting = if flags.text(name).is_some() {
+            flags.bool(name)
+        } else {
+            *setting
+        };
     };
     flag("cleanup-dead-servers", &mut settings.cleanup_dead_servers);
-    flag("disable-upgrade-migration", &mut settings.disable_upgrade_migration);
+    flag(
+        "disable-upgrade-migration",
+        &mut settings.disable_upgrade_migration,
+    );
     let count = |name: &str, setting: &mut u64| {
-        *setting = flags.text(name).and_then(|text| text.parse().ok()).unwrap_or(*setting);
+        *setting = flags
+            .text(name)
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(*setting);
     };
     count("max-trailing-logs", &mut settings.max_trailing_logs);
     count("min-quorum", &mut settings.min_quorum);
@@ -146,12 +205,16 @@ fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // Without them, the rest is still of use.
     let members = match console.is_consul() || as_json {
         true => Vec::new(),
-        false => console.wait(client.agent().members(), "").unwrap_or_default(),
+        false => console
+            .wait(client.agent().members(), "")
+            .unwrap_or_default(),
     };
     show(console, as_json, &found, |state| text(state, &members));
     if !as_json && let Ok(Some(backups)) = console.wait(client.snapshot().schedule(), "") {
-        console
-            .line(&format!("Last Backup:                  {}", super::backup::summary(&backups)));
+        console.line(&format!(
+            "Last Backup:                  {}",
+            super::backup::summary(&backups)
+        ));
     }
     Ok(())
 }
@@ -161,7 +224,10 @@ fn text(state: &AutopilotState, members: &[Member]) -> String {
     let mut lines = vec![
         format!("Healthy:                      {}", state.healthy),
         format!("Failure Tolerance:            {}", state.failure_tolerance),
-        format!("Optimistic Failure Tolerance: {}", state.optimistic_failure_tolerance),
+        format!(
+            "Optimistic Failure Tolerance: {}",
+            state.optimistic_failure_tolerance
+        ),
         format!("Leader:                       {}", state.leader),
         "Voters:".to_owned(),
     ];
@@ -185,7 +251,10 @@ fn text(state: &AutopilotState, members: &[Member]) -> String {
         ] {
             lines.push(format!("      {:<16} {value}", format!("{name}:")));
         }
-        if let Some(member) = members.iter().find(|member| member.tags.get("id") == Some(id)) {
+        if let Some(member) = members
+            .iter()
+            .find(|member| member.tags.get("id") == Some(id))
+        {
             lines.push(format!("      Build:           {}", build(member)));
         }
         if !server.reason.is_empty() {
@@ -196,5 +265,8 @@ fn text(state: &AutopilotState, members: &[Member]) -> String {
             lines.push(format!("         {name:?}: {value:?}"));
         }
     }
-    lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+    lines
+        .iter()
+        .map(|line| format!("{}\n", visible::line(line)))
+        .collect()
 }

@@ -44,7 +44,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
     });
     let is_good = status.is_some_and(|status| !status.is_late && status.last_success.0.is_some());
-    if is_good { Ok(()) } else { Err(Failure::code(EXIT_NO_BACKUP)) }
+    if is_good {
+        Ok(())
+    } else {
+        Err(Failure::code(EXIT_NO_BACKUP))
+    }
 }
 
 pub(super) fn summary(status: &BackupStatus) -> String {

@@ -34,8 +34,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
     if flags.bool("rotate") {
         let route = format!("{ROUTE}/rotate");
-        console
-            .wait(raw::send(&client, "PUT", &route, "", &Value::Null), "Error rotating the CA")?;
+        console.wait(
+            raw::send(&client, "PUT", &route, "", &Value::Null),
+            "Error rotating the CA",
+        )?;
         if !as_json {
             console.print("The built-in CA has a new root.\n\n");
         }
@@ -49,10 +51,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn text(listing: &CertificateListing) -> String {
-    let Certificates { certificates, expiring_nodes } = &listing.list;
+    let Certificates {
+        certificates,
+        expiring_nodes,
+    } = &listing.list;
     let row = |cells: [&str; 6]| cells.map(str::to_owned).to_vec();
     let line = |found: &Certificate| {
-        let (kind, end) = (if found.is_ca { "CA" } else { "own" }, found.not_after.to_string());
+        let (kind, end) = (
+            if found.is_ca { "CA" } else { "own" },
+            found.not_after.to_string(),
+        );
         let file = if !found.file.is_empty() {
             found.file.as_str()
         } else if listing.signing_root.as_ref() == Some(&found.serial_number) {
@@ -60,16 +68,27 @@ fn text(listing: &CertificateListing) -> String {
         } else {
             "(renewed by itself)"
         };
-        row([&found.usage, kind, &found.subject, &end, &found.status, file])
+        row([
+            &found.usage,
+            kind,
+            &found.subject,
+            &end,
+            &found.status,
+            file,
+        ])
     };
-    let mut rows = vec![row(["Usage", "Kind", "Subject", "Expires", "Status", "File"])];
+    let mut rows = vec![row([
+        "Usage", "Kind", "Subject", "Expires", "Status", "File",
+    ])];
     rows.extend(certificates.iter().map(line));
     let mut text = match certificates.len() {
         0 => "This agent uses no certificates.\n".to_owned(),
         _ => table(&rows),
     };
     if !expiring_nodes.is_empty() {
-        let nodes = expiring_nodes.iter().map(|(node, day)| vec![node.clone(), day.clone()]);
+        let nodes = expiring_nodes
+            .iter()
+            .map(|(node, day)| vec![node.clone(), day.clone()]);
         text += "\nOther nodes with a certificate that expires soon:\n";
         text += &table(&nodes.collect::<Vec<_>>());
     }

@@ -29,7 +29,10 @@ A token whose revocation is pending is shown too, but needs no decision.
 ",
     flags: &[
         FORMAT_FLAG,
-        Flag::text("keep", "Which side is right: copy or source. The other one is changed."),
+        Flag::text(
+            "keep",
+            "Which side is right: copy or source. The other one is changed.",
+        ),
     ],
     run: Run::Flags(copies),
     ..Command::FOR_SERVERS
@@ -48,7 +51,10 @@ datacenter that lags behind another, or has only some of the tokens.
     $ {program} operator promote west
 ",
     flags: &[
-        Flag::bool("dry-run", "Only show what stands in the way, and what would be missing."),
+        Flag::bool(
+            "dry-run",
+            "Only show what stands in the way, and what would be missing.",
+        ),
         Flag::bool("force", "Promote it even if the checks fail."),
         FORMAT_FLAG,
     ],
@@ -72,15 +78,29 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         _ => return Err(Failure::with_usage("Specify -keep=copy or -keep=source")),
     };
     let (as_json, client, failure) = (wants_json(flags)?, console.client(flags)?, "Error settling");
-    let body = json!(Settlement { keep, names: flags.words.clone() });
+    let body = json!(Settlement {
+        keep,
+        names: flags.words.clone()
+    });
     let settled = console.wait(raw::send(&client, "PUT", COPIES_ROUTE, "", &body), failure)?;
     let settled: Differences = decode(settled, failure)?;
     if settled.count == 0 {
         let hint = ". Use -datacenter to name the datacenter of the copy";
-        let hint = if flags.given("datacenter").is_some() { "" } else { hint };
-        return Err(Failure::text(format!("Nothing differs in {}{hint}", settled.datacenter)));
+        let hint = if flags.given("datacenter").is_some() {
+            ""
+        } else {
+            hint
+        };
+        return Err(Failure::text(format!(
+            "Nothing differs in {}{hint}",
+            settled.datacenter
+        )));
     }
-    let kept = if keep == Side::Copy { "The source has taken" } else { "The copy has dropped" };
+    let kept = if keep == Side::Copy {
+        "The source has taken"
+    } else {
+        "The copy has dropped"
+    };
     show(console, as_json, &settled, |settled| {
         let (name, count) = (&settled.datacenter, rows(settled.count));
         format!("{}{kept} what {name} had of {count}\n", describe(settled))
@@ -109,7 +129,9 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             Err(Failure { text, .. }) => errors.extend(text),
         }
     }
-    show(console, as_json, all.as_slice(), |all| all.iter().map(describe).collect());
+    show(console, as_json, all.as_slice(), |all| {
+        all.iter().map(describe).collect()
+    });
     errors.extend(all.iter().flat_map(advice));
     if errors.is_empty() {
         if !as_json {
@@ -117,15 +139,25 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         return Ok(());
     }
-    let code = if all.iter().any(|differences| differences.count > 0) { 2 } else { 1 };
-    Err(Failure { code, ..Failure::multiline(errors.join("\n")) })
+    let code = if all.iter().any(|differences| differences.count > 0) {
+        2
+    } else {
+        1
+    };
+    Err(Failure {
+        code,
+        ..Failure::multiline(errors.join("\n"))
+    })
 }
 
 /// What the operator should do about the listed rows of one datacenter.
 fn advice(differences: &Differences) -> Vec<String> {
     let datacenter = &differences.datacenter;
-    let pending: Vec<&Difference> =
-        differences.rows.iter().filter(|row| row.state == REVOCATION_PENDING).collect();
+    let pending: Vec<&Difference> = differences
+        .rows
+        .iter()
+        .filter(|row| row.state == REVOCATION_PENDING)
+        .collect();
     let mut lines = Vec::new();
     if let Some(Difference { source, .. }) = pending.first() {
         lines.push(format!(
@@ -146,11 +178,13 @@ fn advice(differences: &Differences) -> Vec<String> {
 /// The listed differences of these copies may be out of date.
 fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
     let copies = status.report.iter().flat_map(|report| &report.replication);
-    copies.filter(|copy| copy.lag_ms >= STOPPED_LAG_MS && !copy.error.is_empty()).map(|copy| {
-        let (name, rows, source) = (&status.name, copy.subject(), &copy.source);
-        let why = format!("{name} cannot compare {rows} with {source}: {}", copy.error);
-        visible::line(&why).to_string()
-    })
+    copies
+        .filter(|copy| copy.lag_ms >= STOPPED_LAG_MS && !copy.error.is_empty())
+        .map(|copy| {
+            let (name, rows, source) = (&status.name, copy.subject(), &copy.source);
+            let why = format!("{name} cannot compare {rows} with {source}: {}", copy.error);
+            visible::line(&why).to_string()
+        })
 }
 
 fn rows(count: usize) -> String {
@@ -160,7 +194,15 @@ fn rows(count: usize) -> String {
 /// Each row with both versions.
 fn describe(all: &Differences) -> String {
     let mut lines = Vec::new();
-    for Difference { kind, name, source, state, copy_content, source_content } in &all.rows {
+    for Difference {
+        kind,
+        name,
+        source,
+        state,
+        copy_content,
+        source_content,
+    } in &all.rows
+    {
         lines.push(format!("{kind}/{name}: {state}"));
         let width = all.datacenter.len().max(source.len()) + 1;
         for (datacenter, content) in [(&all.datacenter, copy_content), (source, source_content)] {
@@ -174,30 +216,54 @@ fn describe(all: &Differences) -> String {
             rows(hidden)
         ));
     }
-    lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+    lines
+        .iter()
+        .map(|line| format!("{}\n", visible::line(line)))
+        .collect()
 }
 
 fn promote(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [name] = flags.words.as_slice() else {
         return Err(Failure::with_usage("Specify the name of one datacenter"));
     };
-    let (as_json, is_dry_run, is_forced) =
-        (wants_json(flags)?, flags.bool("dry-run"), flags.bool("force"));
-    let route = if is_dry_run { "/v1/dry-run/operator/promote/" } else { "/v1/operator/promote/" };
+    let (as_json, is_dry_run, is_forced) = (
+        wants_json(flags)?,
+        flags.bool("dry-run"),
+        flags.bool("force"),
+    );
+    let route = if is_dry_run {
+        "/v1/dry-run/operator/promote/"
+    } else {
+        "/v1/operator/promote/"
+    };
     let params: &[_] = if is_forced { &[("force", "")] } else { &[] };
     let (client, failure) = (console.client(flags)?, "Error promoting the datacenter");
     let request = raw::send_with(&client, "PUT", (route, name), params, &Value::Null);
     let report: Promotion = decode(console.wait(request, failure)?, failure)?;
     show(console, as_json, &report, promotion_text);
     if is_dry_run && !is_forced && !report.obstacles.is_empty() {
-        let unless = if report.previous.is_empty() { "" } else { " without -force" };
-        return Err(Failure { code: 2, ..Failure::text(format!("It would be refused{unless}")) });
+        let unless = if report.previous.is_empty() {
+            ""
+        } else {
+            " without -force"
+        };
+        return Err(Failure {
+            code: 2,
+            ..Failure::text(format!("It would be refused{unless}"))
+        });
     }
     Ok(())
 }
 
 fn promotion_text(report: &Promotion) -> String {
-    let Promotion { datacenter, previous, obstacles, unanswered, missing, .. } = report;
+    let Promotion {
+        datacenter,
+        previous,
+        obstacles,
+        unanswered,
+        missing,
+        ..
+    } = report;
     let mut lines = Vec::from_iter(obstacles.iter().map(|why| format!("Warning: {why}")));
     for name in unanswered {
         lines.push(format!(
@@ -213,10 +279,15 @@ fn promotion_text(report: &Promotion) -> String {
         (false, false) if previous.is_empty() => format!("{datacenter} cannot become the primary"),
         (false, false) => format!("{datacenter} would become the primary, instead of {previous}"),
     });
-    for (names, state) in [(&report.following, "Following"), (&report.pending, "Not following yet")]
-    {
+    for (names, state) in [
+        (&report.following, "Following"),
+        (&report.pending, "Not following yet"),
+    ] {
         lines.extend((!names.is_empty()).then(|| format!("{state}: {}", names.join(", "))));
     }
-    let lines: String = lines.iter().map(|line| format!("{}\n", visible::line(line))).collect();
+    let lines: String = lines
+        .iter()
+        .map(|line| format!("{}\n", visible::line(line)))
+        .collect();
     describe(missing) + &lines
 }

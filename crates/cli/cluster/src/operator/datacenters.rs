@@ -79,8 +79,12 @@ fn name(flags: &Parsed) -> Result<&str, Failure> {
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
-    let all: Vec<DatacenterStatus> =
-        read(console, flags, (DATACENTERS_ROUTE, ""), "Error listing datacenters")?;
+    let all: Vec<DatacenterStatus> = read(
+        console,
+        flags,
+        (DATACENTERS_ROUTE, ""),
+        "Error listing datacenters",
+    )?;
     show(console, as_json, all.as_slice(), tables);
     Ok(())
 }
@@ -89,9 +93,19 @@ fn tables(all: &[DatacenterStatus]) -> String {
     let head = |names: &[&str]| vec![Vec::from_iter(names.iter().map(ToString::to_string))];
     let mut rows = head(&["Datacenter", "Servers", "RTT", "Primary", "State"]);
     let mut copies = head(&["Datacenter", "Copies", "From", "Lag", "Error"]);
-    let primaries = all.iter().filter_map(|it| Some(&it.report.as_ref()?.primary));
+    let primaries = all
+        .iter()
+        .filter_map(|it| Some(&it.report.as_ref()?.primary));
     let is_disputed = SortedSet::from_iter(primaries.filter(|name| !name.is_empty())).len() > 1;
-    for DatacenterStatus { name, servers, alive_servers, round_trip_ms, error, report } in all {
+    for DatacenterStatus {
+        name,
+        servers,
+        alive_servers,
+        round_trip_ms,
+        error,
+        report,
+    } in all
+    {
         let state = match report {
             Some(report) if !report.has_leader => "no leader",
             Some(report) if is_disputed && !report.primary.is_empty() => "the primary is disputed",
@@ -100,21 +114,43 @@ fn tables(all: &[DatacenterStatus]) -> String {
             None if error == NO_SERVER_ANSWERS && *alive_servers > 0 => NO_ANSWER_BUT_ALIVE,
             None => error,
         };
-        let primary = report.as_ref().map(|it| it.primary.clone()).filter(|it| !it.is_empty());
+        let primary = report
+            .as_ref()
+            .map(|it| it.primary.clone())
+            .filter(|it| !it.is_empty());
         rows.push(vec![
             name.clone(),
-            if *servers == 0 { "-".to_owned() } else { format!("{alive_servers}/{servers}") },
+            if *servers == 0 {
+                "-".to_owned()
+            } else {
+                format!("{alive_servers}/{servers}")
+            },
             round_trip_ms.map_or("-".to_owned(), |time| format!("{time:.1} ms")),
             primary.unwrap_or("-".to_owned()),
             state.to_owned(),
         ]);
         for copy in report.iter().flat_map(|report| &report.replication) {
-            let Replication { source, lag_ms, error, .. } = copy.clone();
+            let Replication {
+                source,
+                lag_ms,
+                error,
+                ..
+            } = copy.clone();
             let lag = format!("{}.{} s", lag_ms / 1000, lag_ms % 1000 / 100);
-            copies.push(vec![name.clone(), copy.subject().to_owned(), source, lag, error]);
+            copies.push(vec![
+                name.clone(),
+                copy.subject().to_owned(),
+                source,
+                lag,
+                error,
+            ]);
         }
     }
-    if copies.len() > 1 { table(&rows) + "\n" + &table(&copies) } else { table(&rows) }
+    if copies.len() > 1 {
+        table(&rows) + "\n" + &table(&copies)
+    } else {
+        table(&rows)
+    }
 }
 
 fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -136,7 +172,9 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let worst = tests.iter().filter(|test| test.state == state);
     let worst = SortedSet::from_iter(worst.map(|test| (test.link, &test.from, &test.to)));
-    let names = worst.iter().map(|(link, from, to)| format!("{} from {from} to {to}", link.name()));
+    let names = worst
+        .iter()
+        .map(|(link, from, to)| format!("{} from {from} to {to}", link.name()));
     Err(Failure {
         code: 2,
         ..Failure::text(format!("{title}: {}", Vec::from_iter(names).join(", ")))
@@ -148,14 +186,20 @@ fn results(tests: &[LinkTest]) -> String {
     let mut directions = SortedMap::<_, SortedMap<_, Vec<&LinkTest>>>::new();
     for test in tests {
         let is_back = tests.first().is_some_and(|first| first.from != test.from);
-        let links = directions.entry((is_back, &test.from, &test.to)).or_default();
+        let links = directions
+            .entry((is_back, &test.from, &test.to))
+            .or_default();
         links.entry(test.link).or_default().push(test);
     }
     let mut lines = Vec::new();
     for ((_, from, to), links) in directions {
         lines.push(format!("{from} to {to}"));
         for (link, tests) in links {
-            let worst = tests.iter().map(|test| test.state).max().unwrap_or(LinkState::Untested);
+            let worst = tests
+                .iter()
+                .map(|test| test.state)
+                .max()
+                .unwrap_or(LinkState::Untested);
             let state = match worst {
                 LinkState::Unused => "not used",
                 LinkState::Ok => "ok",
@@ -164,7 +208,9 @@ fn results(tests: &[LinkTest]) -> String {
                 LinkState::Broken => "broken",
             };
             lines.push(format!("  {:13}{state}", format!("{}:", link.name())));
-            let causes = tests.iter().filter(|test| test.state == worst && worst > LinkState::Ok);
+            let causes = tests
+                .iter()
+                .filter(|test| test.state == worst && worst > LinkState::Ok);
             let causes = causes.map(|test| format!("    {}", test.detail));
             // The same cause keeps several links from being tested.
             let is_new = |line: &String| !line.trim().is_empty() && !lines.contains(line);
@@ -172,5 +218,8 @@ fn results(tests: &[LinkTest]) -> String {
             lines.extend(causes);
         }
     }
-    lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+    lines
+        .iter()
+        .map(|line| format!("{}\n", visible::line(line)))
+        .collect()
 }

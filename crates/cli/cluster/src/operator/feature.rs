@@ -60,7 +60,10 @@ set one since its index was read.
     $ {program} operator feature set consul-ai enabled
 ",
     flags: &[
-        Flag::text("cas", "Only if the policy index of the gates is this one; 0 for any."),
+        Flag::text(
+            "cas",
+            "Only if the policy index of the gates is this one; 0 for any.",
+        ),
         FORMAT_FLAG,
     ],
     word_rule: WordRule::FlagsAnywhere,
@@ -85,7 +88,10 @@ fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::with_usage("Specify the name of one feature gate"));
     };
     let client = console.client(flags)?;
-    let found = console.wait(client.operator().feature(name), "Error reading the feature gate")?;
+    let found = console.wait(
+        client.operator().feature(name),
+        "Error reading the feature gate",
+    )?;
     show(console, as_json, [found].as_slice(), text);
     Ok(())
 }
@@ -93,7 +99,9 @@ fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let [name, state] = flags.words.as_slice() else {
-        return Err(Failure::with_usage("Specify the name of a feature gate, and its new state"));
+        return Err(Failure::with_usage(
+            "Specify the name of a feature gate, and its new state",
+        ));
     };
     let enabled = match state.as_str() {
         "enabled" | "true" => true,
@@ -150,5 +158,10 @@ fn text(gates: &[FeatureGate]) -> String {
         ]
     };
     let head = (!gates.is_empty()).then(|| head.map(str::to_owned).to_vec());
-    table(&head.into_iter().chain(gates.iter().map(row)).collect::<Vec<_>>())
+    table(
+        &head
+            .into_iter()
+            .chain(gates.iter().map(row))
+            .collect::<Vec<_>>(),
+    )
 }

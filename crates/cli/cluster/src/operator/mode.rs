@@ -25,7 +25,10 @@ may have newer data.
             "The new mode: serving, standby (no writes), or withdrawn (no writes, and Consul's \
              agents drop the servers).",
         ),
-        Flag::list("stopped", "With -set: one of Consul's servers that you have stopped."),
+        Flag::list(
+            "stopped",
+            "With -set: one of Consul's servers that you have stopped.",
+        ),
         Flag::bool(
             "force",
             "With -set=serving: serve even if this cluster has no data, or older data than Consul.",
@@ -35,8 +38,11 @@ may have newer data.
     ..Command::FOR_SERVERS
 };
 
-const NAMES: [(&str, Mode); 3] =
-    [("serving", Mode::Serving), ("standby", Mode::Standby), ("withdrawn", Mode::Withdrawn)];
+const NAMES: [(&str, Mode); 3] = [
+    ("serving", Mode::Serving),
+    ("standby", Mode::Standby),
+    ("withdrawn", Mode::Withdrawn),
+];
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (as_json, change, client) = (wants_json(flags)?, change(flags)?, console.client(flags)?);
@@ -111,16 +117,27 @@ fn change(flags: &Parsed) -> Result<Option<ModeChange>, Failure> {
             Err(Failure::with_usage("-stopped needs -set"))
         };
     };
-    let (_, mode) = NAMES.into_iter().find(|(name, _)| *name == wanted).ok_or_else(|| {
-        Failure::with_usage(format!("-set must be serving, standby or withdrawn, not {wanted:?}"))
-    })?;
+    let (_, mode) = NAMES
+        .into_iter()
+        .find(|(name, _)| *name == wanted)
+        .ok_or_else(|| {
+            Failure::with_usage(format!(
+                "-set must be serving, standby or withdrawn, not {wanted:?}"
+            ))
+        })?;
     Ok(Some(ModeChange { mode, stopped }))
 }
 
 fn text(report: &ModeReport) -> String {
-    let name =
-        NAMES.into_iter().find(|(_, mode)| *mode == report.mode).map_or("", |(name, _)| name);
-    let doubt = if report.has_leader { "" } else { " (there is no leader to confirm it)" };
+    let name = NAMES
+        .into_iter()
+        .find(|(_, mode)| *mode == report.mode)
+        .map_or("", |(name, _)| name);
+    let doubt = if report.has_leader {
+        ""
+    } else {
+        " (there is no leader to confirm it)"
+    };
     let head = block(&[
         ("Mode", format!("{name}{doubt}")),
         ("Accepts Writes", report.accepts_writes.to_string()),
@@ -128,14 +145,32 @@ fn text(report: &ModeReport) -> String {
     ]);
     let row = |cells: [&str; 5]| cells.map(str::to_owned).to_vec();
     let status = |is_alive| if is_alive { "alive" } else { "failed" };
-    let mut rows = vec![row(["Server", "Address", "Program", "Status", "Used by Consul's Agents"])];
+    let mut rows = vec![row([
+        "Server",
+        "Address",
+        "Program",
+        "Status",
+        "Used by Consul's Agents",
+    ])];
     for server in &report.servers {
         let is_used = (server.alive && server.offered).to_string();
-        rows.push(row([&server.name, &server.address, "Tribune", status(server.alive), &is_used]));
+        rows.push(row([
+            &server.name,
+            &server.address,
+            "Tribune",
+            status(server.alive),
+            &is_used,
+        ]));
     }
     for server in &report.consul_servers {
         let is_used = server.alive.to_string();
-        rows.push(row([&server.name, &server.address, "Consul", status(server.alive), &is_used]));
+        rows.push(row([
+            &server.name,
+            &server.address,
+            "Consul",
+            status(server.alive),
+            &is_used,
+        ]));
     }
     format!("{head}\n{}", table(&rows))
 }

@@ -31,7 +31,10 @@ example before work on the leader's machine.
 
     $ {program} operator raft transfer-leader
 ",
-    flags: &[Flag::text("id", "The id of the next leader's node; by default the best one.")],
+    flags: &[Flag::text(
+        "id",
+        "The id of the next leader's node; by default the best one.",
+    )],
     run: Run::Flags(transfer_leader),
     ..Command::FOR_SERVERS
 };
@@ -45,7 +48,10 @@ fn remove_peer(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (write, removed) = match (id, address) {
         ("", "") => return refuse("an address or id is required for the peer to remove"),
         (id, "") => (operator.remove_peer(id), format!("id {id:?}")),
-        ("", address) => (operator.remove_peer_at(address), format!("address {address:?}")),
+        ("", address) => (
+            operator.remove_peer_at(address),
+            format!("address {address:?}"),
+        ),
         _ => return refuse("cannot give both an address and id"),
     };
     console.wait(write, "Error removing peer")?;
@@ -58,8 +64,11 @@ fn transfer_leader(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     let client = console.client(flags)?;
     let id = flags.given("id");
     let write = client.operator().transfer_leader(id);
-    let transfer =
-        async { write.await.map_err(|error| format!("Failed to transfer leadership {error}")) };
+    let transfer = async {
+        write
+            .await
+            .map_err(|error| format!("Failed to transfer leadership {error}"))
+    };
     console.wait(transfer, "Error transfering leadership")?;
     console.line("Success");
     Ok(())
@@ -84,7 +93,10 @@ is behind. Without a leader, use -stale.
 fn list_peers(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let read = client.operator().raft_configuration();
-    let found = console.wait(read, "Error getting peers: Failed to retrieve raft configuration")?;
+    let found = console.wait(
+        read,
+        "Error getting peers: Failed to retrieve raft configuration",
+    )?;
     console.print(&table(&rows(&found.servers)));
     Ok(())
 }
@@ -104,7 +116,10 @@ fn rows(servers: &[RaftServer]) -> Vec<Vec<String>> {
     let row = |server: &RaftServer| {
         let trails = match leader {
             Some(leader) if !server.leader => {
-                format!("{} commits", leader.last_index.saturating_sub(server.last_index))
+                format!(
+                    "{} commits",
+                    leader.last_index.saturating_sub(server.last_index)
+                )
             }
             _ => "-".to_owned(),
         };
@@ -120,5 +135,7 @@ fn rows(servers: &[RaftServer]) -> Vec<Vec<String>> {
         ]
     };
     let head = head.map(str::to_owned).to_vec();
-    std::iter::once(head).chain(servers.iter().map(row)).collect()
+    std::iter::once(head)
+        .chain(servers.iter().map(row))
+        .collect()
 }

@@ -40,13 +40,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // A secondary datacenter also has the token of the primary's node with this name.
     let is_here = |token: &Value| {
         let place = token["NodeIdentities"][0]["Datacenter"].as_str();
-        place.zip(datacenter).is_none_or(|(place, here)| place.eq_ignore_ascii_case(here))
+        place
+            .zip(datacenter)
+            .is_none_or(|(place, here)| place.eq_ignore_ascii_case(here))
     };
     let accessors = [node_accessor(node, datacenter), node_accessor(node, None)];
-    let exists = |id: &&String| tokens.iter().any(|it| it["AccessorID"] == **id && is_here(it));
+    let exists = |id: &&String| {
+        tokens
+            .iter()
+            .any(|it| it["AccessorID"] == **id && is_here(it))
+    };
     let accessor = accessors.iter().find(exists);
-    let is_node = |name: &Value| name.as_str().is_some_and(|it| it.eq_ignore_ascii_case(node));
-    let member = members.iter().find(|it| is_node(&it["Name"]) && it["Status"] == ALIVE);
+    let is_node = |name: &Value| {
+        name.as_str()
+            .is_some_and(|it| it.eq_ignore_ascii_case(node))
+    };
+    let member = members
+        .iter()
+        .find(|it| is_node(&it["Name"]) && it["Status"] == ALIVE);
     // Only an agent with a valid token writes metadata.
     let works = |row: &Value| {
         member.is_some_and(|it| it["Tags"]["id"] == row["ID"])
@@ -56,8 +67,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_old_member = rows.iter().any(works);
     // After an earlier run, only a bare row with the old id may be in the way.
     let is_bare = |row: &Value| is_node(&row["Node"]) && row["Meta"].is_null();
-    let is_blocked =
-        |it: &Value| rows.iter().any(|row| is_bare(row) && row["ID"] != it["Tags"]["id"]);
+    let is_blocked = |it: &Value| {
+        rows.iter()
+            .any(|row| is_bare(row) && row["ID"] != it["Tags"]["id"])
+    };
     if accessor.is_none() && !member.is_some_and(is_blocked) {
         return Err(Failure::text(format!(
             "{FAILURE}: no client agent from setup has a token for {node:?}"
@@ -69,12 +82,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         )));
     }
     let send = |method, route, name, body| {
-        console.wait(async { raw::send(&client, method, route, name, &body).await }, FAILURE)
+        console.wait(
+            async { raw::send(&client, method, route, name, &body).await },
+            FAILURE,
+        )
     };
     // The token goes last, so that a run that fails can be repeated.
     let need = json!([{ "Resource": "acl", "Access": "write" }]);
     if send("POST", "/v1/internal/acl/authorize", "", need)?[0]["Allow"] != true {
-        return Err(Failure::text(format!("{FAILURE}: the token lacks permission 'acl:write'")));
+        return Err(Failure::text(format!(
+            "{FAILURE}: the token lacks permission 'acl:write'"
+        )));
     }
     send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
     // The leader would need up to a minute to register a member again.

@@ -26,7 +26,10 @@ unless it is a server, a proxy or a gateway.
     $ {program} operator usage instances
 ",
     flags: &[
-        Flag::bool("all-datacenters", "Has no effect: only one datacenter can be asked."),
+        Flag::bool(
+            "all-datacenters",
+            "Has no effect: only one datacenter can be asked.",
+        ),
         Flag::bool("billable", "Show only services and nodes."),
         Flag::bool("connect", "Show only the instances of the service mesh."),
     ],
@@ -39,10 +42,15 @@ const COLUMN_GAP: usize = 6;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("billable") && flags.bool("connect") {
-        return Err(Failure::text("Cannot specify both -billable and -connect flags"));
+        return Err(Failure::text(
+            "Cannot specify both -billable and -connect flags",
+        ));
     }
     let client = console.client(flags)?;
-    let found = console.wait(client.operator().usage(), "Error fetching usage information")?;
+    let found = console.wait(
+        client.operator().usage(),
+        "Error fetching usage information",
+    )?;
     let (datacenter, usage) = found.usage.into_iter().next().unwrap_or_default();
     let head = |first: &str, second: &str| vec![first.to_owned(), second.to_owned()];
     let row = |name: &str, count: usize| head(name, &count.to_string());
@@ -50,10 +58,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !flags.bool("connect") {
         let billable = usage.billable_service_instances;
         console.line(&format!("Billable Service Instances Total: {billable}"));
-        console.line(&format!("{datacenter} Billable Service Instances: {billable}"));
-        let rows =
-            [head("Services", "Service instances"), row(&usage.services.to_string(), billable)];
-        parts.push(format!("\nBillable Services\n{}", columns(&rows, COLUMN_GAP)));
+        console.line(&format!(
+            "{datacenter} Billable Service Instances: {billable}"
+        ));
+        let rows = [
+            head("Services", "Service instances"),
+            row(&usage.services.to_string(), billable),
+        ];
+        parts.push(format!(
+            "\nBillable Services\n{}",
+            columns(&rows, COLUMN_GAP)
+        ));
         let (own, total) = (row(&datacenter, usage.nodes), row("Total", usage.nodes));
         let rows = [head("Datacenter", "Count"), own, Vec::new(), total];
         parts.push(format!("Nodes\n{}", columns(&rows, COLUMN_GAP)));

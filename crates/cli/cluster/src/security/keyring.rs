@@ -22,13 +22,19 @@ The exit code is 1 unless all live agents report success. -use and -remove
 change nothing unless every datacenter can follow.
 ",
     flags: &[
-        Flag::text("install", "Add this key: agents accept it, but do not send with it yet."),
+        Flag::text(
+            "install",
+            "Add this key: agents accept it, but do not send with it yet.",
+        ),
         Flag::text("use", "Encrypt with this key, which must be installed."),
         Flag::text("remove", "Remove this key, which must not be in use."),
         Flag::bool("list", "List all keys, and how many agents have each."),
         Flag::bool("list-primary", "List the keys that agents encrypt with."),
         Flag::bool("local-only", "List only the keys of this datacenter."),
-        Flag::uint("relay-factor", "How many other agents relay each response, from 0 to 5."),
+        Flag::uint(
+            "relay-factor",
+            "How many other agents relay each response, from 0 to 5.",
+        ),
     ],
     word_rule: WordRule::Tolerated(HarmlessWords::NoneWithFlags(&["install", "use", "remove"])),
     run: Run::Flags(run),
@@ -40,17 +46,23 @@ const ROUTE: &str = "/v1/operator/keyring";
 /// The flag, the method, and what the command says.
 const ACTIONS: [(&str, &str, &str); 5] = [
     ("list", "GET", "Gathering installed encryption keys"),
-    ("list-primary", "GET", "Gathering installed primary encryption keys"),
+    (
+        "list-primary",
+        "GET",
+        "Gathering installed primary encryption keys",
+    ),
     ("install", "POST", "Installing new gossip encryption key"),
     ("use", "PUT", "Changing primary gossip encryption key"),
     ("remove", "DELETE", "Removing gossip encryption key"),
 ];
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let mut given = ACTIONS.into_iter().filter(|(flag, method, _)| match *method {
-        "GET" => flags.bool(flag),
-        _ => !flags.text_or(flag, "").is_empty(),
-    });
+    let mut given = ACTIONS
+        .into_iter()
+        .filter(|(flag, method, _)| match *method {
+            "GET" => flags.bool(flag),
+            _ => !flags.text_or(flag, "").is_empty(),
+        });
     let (flag, method, text) = given.next().ok_or_else(Failure::usage)?;
     if given.next().is_some() {
         return Err(Failure::text("Only a single action is allowed"));
@@ -66,15 +78,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Error validating local-only: local-only can only be set for list requests",
         ));
     }
-    let (relay_factor, local_only) =
-        (relay_factor.to_string(), flags.bool("local-only").to_string());
-    let params = [("relay-factor", relay_factor.as_str()), ("local-only", &local_only)];
+    let (relay_factor, local_only) = (
+        relay_factor.to_string(),
+        flags.bool("local-only").to_string(),
+    );
+    let params = [
+        ("relay-factor", relay_factor.as_str()),
+        ("local-only", &local_only),
+    ];
     let client = console.client(flags)?;
     console.line(&format!("==> {text}..."));
     if method != "GET" {
         let body = json!({ "Key": flags.text(flag) });
         return console
-            .wait(raw::send_with(&client, method, (ROUTE, ""), &params, &body), "error")
+            .wait(
+                raw::send_with(&client, method, (ROUTE, ""), &params, &body),
+                "error",
+            )
             .map(drop);
     }
     let pools = console.wait(raw::get(&client, ROUTE, "", &params), "error")?;
@@ -86,7 +106,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         } else {
             format!("{} (LAN):", pool.datacenter)
         });
-        for (key, count) in if flag == "list" { pool.keys } else { pool.primary_keys } {
+        for (key, count) in if flag == "list" {
+            pool.keys
+        } else {
+            pool.primary_keys
+        } {
             console.line(&format!("  {key} [{count}/{}]", pool.num_nodes));
         }
     }

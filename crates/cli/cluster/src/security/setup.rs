@@ -47,17 +47,32 @@ directory of the first one:
         -servers=10.1.0.1,10.1.0.2,10.1.0.3 -out=west
 ",
     flags: &[
-        Flag::list("servers", "Addresses or host names of the servers, separated by commas."),
-        Flag::list("remove", "Servers to drop from the directories, separated by commas."),
-        Flag::text("out", "Directory to write into. It keeps the key of the CA."),
+        Flag::list(
+            "servers",
+            "Addresses or host names of the servers, separated by commas.",
+        ),
+        Flag::list(
+            "remove",
+            "Servers to drop from the directories, separated by commas.",
+        ),
+        Flag::text(
+            "out",
+            "Directory to write into. It keeps the key of the CA.",
+        ),
         Flag::text("datacenter", "Datacenter; dc1 by default."),
-        Flag::text("primary", "The -out directory of the primary datacenter, for a secondary one."),
+        Flag::text(
+            "primary",
+            "The -out directory of the primary datacenter, for a secondary one.",
+        ),
         Flag::text("domain", "Domain of the cluster; consul by default."),
         Flag::text(
             "encrypt",
             "Gossip key to write into all directories, as after \"keyring -use\".",
         ),
-        Flag::uint("days", "Days for which the certificates of servers are valid; 365 by default."),
+        Flag::uint(
+            "days",
+            "Days for which the certificates of servers are valid; 365 by default.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::LOCAL
@@ -72,27 +87,38 @@ const CA_VALID: Duration = Duration::from_hours(24 * 3650);
 const RENEWAL_TIME: Duration = Duration::from_hours(24 * 60);
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let out = flags.text("out").filter(|out| !out.is_empty() && flags.words.is_empty());
+    let out = flags
+        .text("out")
+        .filter(|out| !out.is_empty() && flags.words.is_empty());
     let out = Folder(
-        out.ok_or_else(|| Failure::with_usage("setup needs -out, and takes no arguments"))?.into(),
+        out.ok_or_else(|| Failure::with_usage("setup needs -out, and takes no arguments"))?
+            .into(),
     );
     let (named, valid_for) = (servers(flags, "servers")?, valid_for(flags, 365)?);
     let earlier = earlier_plan(&out, flags)?;
     let is_first = earlier.is_none();
     let mut plan = earlier.map_or_else(|| new_plan(&out, flags, &named), Ok)?;
     let management = (is_first && plan.primary.is_none()).then(Uuid::new_v4);
-    let (change, known) =
-        (setup_primary::update(&out, flags, &mut plan, is_first)?, plan.servers.clone());
+    let (change, known) = (
+        setup_primary::update(&out, flags, &mut plan, is_first)?,
+        plan.servers.clone(),
+    );
     let removed = change_servers(&mut plan, named, flags)?;
     let has_new_key = change_gossip_key(&out, &mut plan, flags)? && !is_first;
-    let (ca, first_tokens) =
-        (authority(&out, is_first)?, management.map(|it| plan.first_tokens(it)));
+    let (ca, first_tokens) = (
+        authority(&out, is_first)?,
+        management.map(|it| plan.first_tokens(it)),
+    );
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
     let expects_fewer = !removed.is_empty() && lower_expectations(&out, &plan)?;
     let mut changes = Vec::new();
     let mut note = |folder: &Folder, change: Option<&str>, to: &str| {
         changes.extend(change.map(|change| {
-            vec![format!("  {}", folder.0.display()), change.to_owned(), format!("copy to {to}")]
+            vec![
+                format!("  {}", folder.0.display()),
+                change.to_owned(),
+                format!("copy to {to}"),
+            ]
         }));
     };
     for server in &plan.servers {
@@ -109,9 +135,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             folder.write(KEY, &key)?;
             folder.write(CERTIFICATE, &certificate)?;
         }
-        first_tokens.iter().try_for_each(|tokens| folder.write(FIRST_TOKENS, tokens))?;
+        first_tokens
+            .iter()
+            .try_for_each(|tokens| folder.write(FIRST_TOKENS, tokens))?;
         let config = is_new.then(|| plan.server_config(server, is_first));
-        note(&folder, folder.complete(&ca, config)?.or(is_renewed.then_some(RENEWED)), server);
+        note(
+            &folder,
+            folder
+                .complete(&ca, config)?
+                .or(is_renewed.then_some(RENEWED)),
+            server,
+        );
         note(&folder, folder.update_joins(&plan, &removed)?, server);
     }
     let clients = Folder(out.0.join(CLIENTS));
@@ -121,7 +155,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         clients.complete(&ca, is_new.then(|| plan.client_config()))?,
         "every other machine",
     );
-    note(&clients, clients.update_joins(&plan, &removed)?, "every other machine");
+    note(
+        &clients,
+        clients.update_joins(&plan, &removed)?,
+        "every other machine",
+    );
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
     if has_new_key {
         console.line("All directories have the new gossip key.");
@@ -130,7 +168,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.print(&summary(console.program(), &out, &changes, management));
     }
     console.print(&setup_primary::advice(console.program(), &plan, change));
-    console.print(&removal_advice(&removed, expects_fewer.then_some(plan.servers.len())));
+    console.print(&removal_advice(
+        &removed,
+        expects_fewer.then_some(plan.servers.len()),
+    ));
     Ok(())
 }
 
@@ -178,20 +219,26 @@ fn change_servers(
     flags: &Parsed,
 ) -> Result<Vec<String>, Failure> {
     let (known, removed) = (plan.servers.clone(), servers(flags, "remove")?);
-    if let Some(other) = removed.iter().find(|it| !known.contains(it) || named.contains(it)) {
+    if let Some(other) = removed
+        .iter()
+        .find(|it| !known.contains(it) || named.contains(it))
+    {
         return Err(Failure::text(format!(
             "-remove: {other} is not a server, or is in -servers too"
         )));
     }
     let shares_folder = |new: &&String| {
-        known.iter().any(|old| old != *new && server_folder(old) == server_folder(new))
+        known
+            .iter()
+            .any(|old| old != *new && server_folder(old) == server_folder(new))
     };
     if let Some(new) = named.iter().find(shares_folder) {
         return Err(Failure::text(format!(
             "-servers: {new} would get the same node name as another server"
         )));
     }
-    plan.servers.extend(named.into_iter().filter(|server| !known.contains(server)));
+    plan.servers
+        .extend(named.into_iter().filter(|server| !known.contains(server)));
     plan.servers.retain(|server| !removed.contains(server));
     if !removed.is_empty() && known.iter().all(|server| removed.contains(server)) {
         return Err(Failure::text(
@@ -211,15 +258,29 @@ fn change_gossip_key(
     let Some(key) = flags.text("encrypt").filter(|key| *key != plan.gossip_key) else {
         return Ok(false);
     };
-    if !STANDARD.decode(key).is_ok_and(|bytes| [16, 32].contains(&bytes.len())) {
-        return Err(Failure::text("-encrypt needs 16 or 32 bytes in base64, as keygen prints"));
+    if !STANDARD
+        .decode(key)
+        .is_ok_and(|bytes| [16, 32].contains(&bytes.len()))
+    {
+        return Err(Failure::text(
+            "-encrypt needs 16 or 32 bytes in base64, as keygen prints",
+        ));
     }
-    for name in plan.servers.iter().map(|it| server_folder(it)).chain([CLIENTS.to_owned()]) {
+    for name in plan
+        .servers
+        .iter()
+        .map(|it| server_folder(it))
+        .chain([CLIENTS.to_owned()])
+    {
         let folder = Folder(out.0.join(name));
         if let Some(config) = folder.read(CONFIG)? {
-            let old =
-                setting::<String>(&config, "encrypt").map(|(_, it)| it).filter(|it| !it.is_empty());
-            folder.write(CONFIG, &config.replace(old.as_ref().unwrap_or(&plan.gossip_key), key))?;
+            let old = setting::<String>(&config, "encrypt")
+                .map(|(_, it)| it)
+                .filter(|it| !it.is_empty());
+            folder.write(
+                CONFIG,
+                &config.replace(old.as_ref().unwrap_or(&plan.gossip_key), key),
+            )?;
         }
     }
     key.clone_into(&mut plan.gossip_key);
@@ -258,7 +319,10 @@ fn summary(
                  If the cluster has never run, use a new -out instead.\n\n";
     }
     let ca = out.0.join("ca");
-    text += &format!("Keep {} here and do not copy it: it contains the CA's key.\n", ca.display());
+    text += &format!(
+        "Keep {} here and do not copy it: it contains the CA's key.\n",
+        ca.display()
+    );
     if let Some(token) = management {
         text += &format!(
             "\nThe management token has all permissions. It is shown only once:\n  \
@@ -271,7 +335,10 @@ fn summary(
 /// The servers of the flag, each once.
 fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
     let mut servers = Vec::new();
-    let words = flags.list(flag).iter().flat_map(|list| list.split([',', ';', ' ', '\n', '\r']));
+    let words = flags
+        .list(flag)
+        .iter()
+        .flat_map(|list| list.split([',', ';', ' ', '\n', '\r']));
     for word in words.filter(|word| !word.is_empty()) {
         let is_name = is_dns_name(word) && word.contains(|sign: char| sign.is_ascii_alphabetic());
         let server = match word.parse::<IpAddr>() {
@@ -283,7 +350,10 @@ fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
                 )));
             }
         };
-        if servers.iter().any(|other: &String| server_folder(other) == server_folder(&server)) {
+        if servers
+            .iter()
+            .any(|other: &String| server_folder(other) == server_folder(&server))
+        {
             return Err(Failure::text(format!("-{flag} names {word:?} twice")));
         }
         servers.push(server);
@@ -299,7 +369,11 @@ fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Fai
             "{} contains directories from an earlier run, but not {PLAN}: restore that file",
             out.0.display()
         );
-        return if has_clients { Err(Failure::text(text)) } else { Ok(None) };
+        return if has_clients {
+            Err(Failure::text(text))
+        } else {
+            Ok(None)
+        };
     };
     for (flag, value) in [("datacenter", &plan.datacenter), ("domain", &plan.domain)] {
         if !plain_name(flags, flag, value)?.eq_ignore_ascii_case(value) {
@@ -314,7 +388,9 @@ fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Fai
 fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterPlan, Failure> {
     let datacenter = plain_name(flags, "datacenter", "dc1")?.to_lowercase();
     if servers.is_empty() || datacenter.contains('.') {
-        return Err(Failure::with_usage("setup needs -servers, and a datacenter without a dot"));
+        return Err(Failure::with_usage(
+            "setup needs -servers, and a datacenter without a dot",
+        ));
     }
     if let Some(primary) = Primary::of(flags)? {
         return primary.add(out, flags, datacenter, servers);
@@ -350,7 +426,11 @@ pub(super) fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> 
             )));
         }
     };
-    let spec = RootSpec { common_name, valid_for: CA_VALID, ..RootSpec::default() };
+    let spec = RootSpec {
+        common_name,
+        valid_for: CA_VALID,
+        ..RootSpec::default()
+    };
     let ca = spec.create(key.as_deref()).map_err(failed)?;
     out.write(CA_CERTIFICATE, &ca.certificate)?;
     out.write(CA_KEY, &ca.key).map(|()| ca)
@@ -359,19 +439,24 @@ pub(super) fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> 
 /// A string or a list in a configuration: its text from the line break before it, and its value.
 fn setting<'a, T: DeserializeOwned>(config: &'a str, key: &str) -> Option<(&'a str, T)> {
     let lines = config.match_indices('\n').map(|(at, _)| &config[at..]);
-    lines.filter(|rest| rest[1..].trim_start_matches([' ', '\t']).starts_with(key)).find_map(
-        |rest| {
+    lines
+        .filter(|rest| rest[1..].trim_start_matches([' ', '\t']).starts_with(key))
+        .find_map(|rest| {
             let mut texts = rest.match_indices([']', '"']).map(|(end, _)| &rest[..=end]);
             let (text, parsed) = texts.find_map(|text| Some((text, hcl::parse(text).ok()?)))?;
             let is_only = |it: &serde_json::Value| it.as_object().is_some_and(|all| all.len() == 1);
-            Some((text, T::deserialize(Some(parsed.to_json()).filter(is_only)?.get(key)?).ok()?))
-        },
-    )
+            Some((
+                text,
+                T::deserialize(Some(parsed.to_json()).filter(is_only)?.get(key)?).ok()?,
+            ))
+        })
 }
 
 fn ends_soon(pem: &str) -> bool {
     let soon_s = (jiff::Timestamp::now() + RENEWAL_TIME).as_second();
-    CertificateInfo::parse_pem(pem.as_bytes()).first().is_none_or(|info| info.not_after_s < soon_s)
+    CertificateInfo::parse_pem(pem.as_bytes())
+        .first()
+        .is_none_or(|info| info.not_after_s < soon_s)
 }
 
 /// A folder of which only its owner can read anything.
@@ -402,14 +487,23 @@ impl Folder {
         let file = self.0.join(name);
         let folder = file.parent().unwrap_or(Path::new("."));
         let unmade = |why: io::Error| Failure::text(format!("cannot make {folder:?}: {why}"));
-        DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(unmade)?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(folder)
+            .map_err(unmade)?;
         private_file::write(&file, text.as_bytes()).map_err(failed)
     }
 
     /// True if the certificate of a server ends soon, or it and its key are of no use.
     fn needs_certificate(&self) -> Result<bool, Failure> {
         let [cert_file, key_file] = [CERTIFICATE, KEY].map(|name| Some(self.0.join(name)));
-        let is_broken = identity(&TlsFiles { cert_file, key_file, ..TlsFiles::default() }).is_err();
+        let is_broken = identity(&TlsFiles {
+            cert_file,
+            key_file,
+            ..TlsFiles::default()
+        })
+        .is_err();
         Ok(is_broken || self.read(CERTIFICATE)?.is_none_or(|pem| ends_soon(&pem)))
     }
 
@@ -424,13 +518,20 @@ impl Folder {
             return Ok(None);
         };
         let added = plan.servers.iter().filter(|it| !old.contains(it));
-        let new =
-            Vec::from_iter(old.iter().filter(|it| !removed.contains(it)).chain(added).cloned());
+        let new = Vec::from_iter(
+            old.iter()
+                .filter(|it| !removed.contains(it))
+                .chain(added)
+                .cloned(),
+        );
         if new == old {
             return Ok(None);
         }
-        self.write(CONFIG, &config.replacen(text, &format!("\nretry_join = {new:?}"), 1))
-            .map(|()| Some(UPDATED))
+        self.write(
+            CONFIG,
+            &config.replacen(text, &format!("\nretry_join = {new:?}"), 1),
+        )
+        .map(|()| Some(UPDATED))
     }
 
     fn has_ca(&self, ca: &PemPair) -> bool {

@@ -59,16 +59,27 @@ impl ClusterPlan {
             }
         }
         let (source, replication) = match &self.primary {
-            Some(PrimaryPlan { datacenter, servers, replication_token }) => {
+            Some(PrimaryPlan {
+                datacenter,
+                servers,
+                replication_token,
+            }) => {
                 text +=
                     &format!("primary_datacenter = {datacenter:?}\nretry_join_wan = {servers:?}\n");
                 let token = format!("\n    replication = \"{replication_token}\"");
                 ("\n  enable_token_replication = true".to_owned(), token)
             }
-            None if is_first => (format!("\n  initial_file = {FIRST_TOKENS:?}"), String::new()),
+            None if is_first => (
+                format!("\n  initial_file = {FIRST_TOKENS:?}"),
+                String::new(),
+            ),
             None => Default::default(),
         };
-        let ClusterPlan { dns_token, recovery_token, .. } = self;
+        let ClusterPlan {
+            dns_token,
+            recovery_token,
+            ..
+        } = self;
         text + &format!(
             r#"
 tls {{
@@ -104,8 +115,10 @@ acl {{
     pub fn client_config(&self) -> String {
         let token = self.new_node_token;
         // The token of a node in a secondary datacenter is a local one.
-        let dns =
-            self.primary.as_ref().map(|_| format!("\n  tokens {{ dns = \"{}\" }}", self.dns_token));
+        let dns = self
+            .primary
+            .as_ref()
+            .map(|_| format!("\n  tokens {{ dns = \"{}\" }}", self.dns_token));
         let dns = dns.unwrap_or_default();
         self.shared_config()
             + &format!(
@@ -134,7 +147,13 @@ acl {{
     }
 
     fn shared_config(&self) -> String {
-        let ClusterPlan { datacenter, domain, servers, gossip_key, .. } = self;
+        let ClusterPlan {
+            datacenter,
+            domain,
+            servers,
+            gossip_key,
+            ..
+        } = self;
         format!(
             "paths_relative_to_file = true\ndata_dir = \"data\"\ndatacenter = {datacenter:?}\n\
              domain = {domain:?}\nretry_join = {servers:?}\nencrypt = {gossip_key:?}\n"
@@ -177,7 +196,10 @@ acl {{
 pub(super) fn with_lower_expectation(config: &str, servers: usize) -> Option<String> {
     let mut lines = Vec::from_iter(config.split_inclusive('\n').map(str::to_owned));
     let (line, expected) = lines.iter_mut().find_map(|line| {
-        let value = line.trim_start().strip_prefix("bootstrap_expect")?.trim_start();
+        let value = line
+            .trim_start()
+            .strip_prefix("bootstrap_expect")?
+            .trim_start();
         let value = value.strip_prefix('=')?.trim_start();
         let digits = value.split(|sign: char| !sign.is_ascii_digit()).next()?;
         let expected = digits.parse::<usize>().ok()?;

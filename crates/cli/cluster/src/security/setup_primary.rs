@@ -22,11 +22,19 @@ pub(super) struct PrimaryChange {
 
 impl Primary {
     pub fn of(flags: &Parsed) -> Result<Option<Primary>, Failure> {
-        let Some(path) = flags.text("primary") else { return Ok(None) };
+        let Some(path) = flags.text("primary") else {
+            return Ok(None);
+        };
         let folder = Folder(path.into());
-        let unknown =
-            || Failure::text(format!("-primary: {path:?} is not the -out directory of a setup"));
-        Ok(Some(Primary { plan: folder.plan()?.ok_or_else(unknown)?, folder }))
+        let unknown = || {
+            Failure::text(format!(
+                "-primary: {path:?} is not the -out directory of a setup"
+            ))
+        };
+        Ok(Some(Primary {
+            plan: folder.plan()?.ok_or_else(unknown)?,
+            folder,
+        }))
     }
 
     /// Copies the CA, and returns the plan of a new datacenter. It shares the gossip key and the
@@ -38,26 +46,41 @@ impl Primary {
         datacenter: String,
         servers: &[String],
     ) -> Result<ClusterPlan, Failure> {
-        let ClusterPlan { datacenter: name, domain, .. } = &self.plan;
+        let ClusterPlan {
+            datacenter: name,
+            domain,
+            ..
+        } = &self.plan;
         if flags.text("datacenter").is_none() || datacenter == *name {
-            return Err(
-                self.refusal(&format!("is for the datacenter {name:?}: give another -datacenter"))
-            );
+            return Err(self.refusal(&format!(
+                "is for the datacenter {name:?}: give another -datacenter"
+            )));
         }
         if !plain_name(flags, "domain", domain)?.eq_ignore_ascii_case(domain) {
             return Err(self.refusal(&format!(
                 "uses the domain {domain:?}, which all datacenters must share"
             )));
         }
-        if let Some(server) = servers.iter().find(|server| self.plan.servers.contains(server)) {
+        if let Some(server) = servers
+            .iter()
+            .find(|server| self.plan.servers.contains(server))
+        {
             return Err(self.refusal(&format!("already has the server {server}")));
         }
-        let (primary, ca) =
-            (Some(self.for_secondary(Uuid::new_v4())?), authority(&self.folder, false)?);
+        let (primary, ca) = (
+            Some(self.for_secondary(Uuid::new_v4())?),
+            authority(&self.folder, false)?,
+        );
         out.write(CA_CERTIFICATE, &ca.certificate)?;
         out.write(CA_KEY, &ca.key)?;
         let (servers, recovery_token) = (servers.to_vec(), Uuid::new_v4());
-        Ok(ClusterPlan { datacenter, servers, recovery_token, primary, ..self.plan })
+        Ok(ClusterPlan {
+            datacenter,
+            servers,
+            recovery_token,
+            primary,
+            ..self.plan
+        })
     }
 
     fn for_secondary(&self, replication_token: Uuid) -> Result<PrimaryPlan, Failure> {
@@ -68,7 +91,11 @@ impl Primary {
             ));
         }
         let (datacenter, servers) = (self.plan.datacenter.clone(), self.plan.servers.clone());
-        Ok(PrimaryPlan { datacenter, servers, replication_token })
+        Ok(PrimaryPlan {
+            datacenter,
+            servers,
+            replication_token,
+        })
     }
 
     fn refusal(&self, why: &str) -> Failure {
@@ -83,27 +110,38 @@ pub(super) fn update(
     plan: &mut ClusterPlan,
     is_first: bool,
 ) -> Result<Option<PrimaryChange>, Failure> {
-    let Some(primary) = Primary::of(flags)? else { return Ok(None) };
+    let Some(primary) = Primary::of(flags)? else {
+        return Ok(None);
+    };
     if is_first {
-        return Ok(Some(PrimaryChange { has_new_token: true, has_old_servers: false }));
+        return Ok(Some(PrimaryChange {
+            has_new_token: true,
+            has_old_servers: false,
+        }));
     }
     if primary.folder.read(CA_KEY)? != out.read(CA_KEY)? {
         return Err(primary.refusal("belongs to another cluster: its CA differs"));
     }
     let token = plan.primary.as_ref().map(|old| old.replication_token);
     let is_other = primary.plan.datacenter != plan.datacenter;
-    let new =
-        is_other.then(|| primary.for_secondary(token.unwrap_or_else(Uuid::new_v4))).transpose()?;
+    let new = is_other
+        .then(|| primary.for_secondary(token.unwrap_or_else(Uuid::new_v4)))
+        .transpose()?;
     let is_changed = std::mem::replace(&mut plan.primary, new) != plan.primary;
-    Ok(is_changed
-        .then_some(PrimaryChange { has_new_token: token.is_none(), has_old_servers: true }))
+    Ok(is_changed.then_some(PrimaryChange {
+        has_new_token: token.is_none(),
+        has_old_servers: true,
+    }))
 }
 
 /// What the operator must do after a change.
 pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryChange>) -> String {
     let mut text = String::new();
     let Some(change) = change else { return text };
-    let name = plan.primary.as_ref().map_or(&plan.datacenter, |it| &it.datacenter);
+    let name = plan
+        .primary
+        .as_ref()
+        .map_or(&plan.datacenter, |it| &it.datacenter);
     if change.has_old_servers {
         text += &format!(
             "Servers that you add use the primary datacenter {name}. In the directories of the \

@@ -72,10 +72,19 @@ certificate.
             "domain",
             "Domain of the cluster, and prefix of the file names; consul by default.",
         ),
-        Flag::bool("name-constraint", "Let the CA sign only for the domain and localhost."),
-        Flag::list("additional-name-constraint", "An additional domain for -name-constraint."),
+        Flag::bool(
+            "name-constraint",
+            "Let the CA sign only for the domain and localhost.",
+        ),
+        Flag::list(
+            "additional-name-constraint",
+            "An additional domain for -name-constraint.",
+        ),
         Flag::text("common-name", "Name of the CA."),
-        Flag::text("cluster-id", "Id of the cluster, for a SPIFFE URI in the certificate."),
+        Flag::text(
+            "cluster-id",
+            "Id of the cluster, for a SPIFFE URI in the certificate.",
+        ),
     ],
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(create_ca),
@@ -95,15 +104,33 @@ with the first free number.
     flags: &[
         Flag::bool("server", "Create the certificate of a server."),
         Flag::bool("client", "Create the certificate of a client agent."),
-        Flag::bool("cli", "Create the certificate of a command or another program."),
-        Flag::text("ca", "Certificate of the CA; DOMAIN-agent-ca.pem by default."),
+        Flag::bool(
+            "cli",
+            "Create the certificate of a command or another program.",
+        ),
+        Flag::text(
+            "ca",
+            "Certificate of the CA; DOMAIN-agent-ca.pem by default.",
+        ),
         Flag::text("key", "Key of the CA; DOMAIN-agent-ca-key.pem by default."),
-        Flag::uint("days", "Days for which the certificate is valid; 365 by default."),
+        Flag::uint(
+            "days",
+            "Days for which the certificate is valid; 365 by default.",
+        ),
         Flag::text("dc", "Datacenter; dc1 by default."),
         Flag::text("domain", "Domain of the cluster; consul by default."),
-        Flag::text("node", "With -server: also be valid for NODE.server.DC.DOMAIN."),
-        Flag::list("additional-dnsname", "An additional DNS name, besides localhost."),
-        Flag::list("additional-ipaddress", "An additional address, besides 127.0.0.1."),
+        Flag::text(
+            "node",
+            "With -server: also be valid for NODE.server.DC.DOMAIN.",
+        ),
+        Flag::list(
+            "additional-dnsname",
+            "An additional DNS name, besides localhost.",
+        ),
+        Flag::list(
+            "additional-ipaddress",
+            "An additional address, besides 127.0.0.1.",
+        ),
     ],
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(create_certificate),
@@ -132,8 +159,12 @@ fn create_ca(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .concat();
     }
     let spec = RootSpec {
-        common_name: flags.given("common-name").map_or_else(new_ca_name, str::to_owned),
-        uri: flags.given("cluster-id").map(|id| format!("spiffe://{id}.{domain}")),
+        common_name: flags
+            .given("common-name")
+            .map_or_else(new_ca_name, str::to_owned),
+        uri: flags
+            .given("cluster-id")
+            .map(|id| format!("spiffe://{id}.{domain}")),
         domains,
         valid_for: valid_for(flags, 1825)?,
     };
@@ -141,34 +172,57 @@ fn create_ca(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let kinds: Vec<_> =
-        ["server", "client", "cli"].into_iter().filter(|kind| flags.bool(kind)).collect();
+    let kinds: Vec<_> = ["server", "client", "cli"]
+        .into_iter()
+        .filter(|kind| flags.bool(kind))
+        .collect();
     let [kind] = kinds[..] else {
-        return Err(Failure::text("Please provide either -server, -client, or -cli"));
+        return Err(Failure::text(
+            "Please provide either -server, -client, or -cli",
+        ));
     };
-    let (datacenter, domain) =
-        (plain_name(flags, "dc", "dc1")?, plain_name(flags, "domain", "consul")?);
-    let mut spec = agent_spec(&format!("{kind}.{datacenter}.{domain}"), valid_for(flags, 365)?);
+    let (datacenter, domain) = (
+        plain_name(flags, "dc", "dc1")?,
+        plain_name(flags, "domain", "consul")?,
+    );
+    let mut spec = agent_spec(
+        &format!("{kind}.{datacenter}.{domain}"),
+        valid_for(flags, 365)?,
+    );
     match (kind, plain_name(flags, "node", "")?) {
         ("cli", "") => (spec.used_by, spec.addresses) = (LeafUse::Command, Vec::new()),
         (_, "") => {}
-        ("server", node) => {
-            spec.dns_names.push(format!("{node}.{}", server_name(datacenter, domain)))
-        }
+        ("server", node) => spec
+            .dns_names
+            .push(format!("{node}.{}", server_name(datacenter, domain))),
         _ => return Err(Failure::text("-node requires -server")),
     }
-    let names = flags.list("additional-dnsname").iter().map(|name| name.trim().to_owned());
+    let names = flags
+        .list("additional-dnsname")
+        .iter()
+        .map(|name| name.trim().to_owned());
     spec.dns_names.extend(names.filter(|name| !name.is_empty()));
-    for text in flags.list("additional-ipaddress").iter().filter(|text| !text.is_empty()) {
-        let invalid =
-            |_| Failure::text(format!("-additional-ipaddress: {text:?} is not an IP address"));
+    for text in flags
+        .list("additional-ipaddress")
+        .iter()
+        .filter(|text| !text.is_empty())
+    {
+        let invalid = |_| {
+            Failure::text(format!(
+                "-additional-ipaddress: {text:?} is not an IP address"
+            ))
+        };
         spec.addresses.push(text.trim().parse().map_err(invalid)?);
     }
     let [ca, key] = [("ca", ""), ("key", "-key")].map(|(flag, end)| {
-        flags.text_or(flag, &format!("#DOMAIN#-agent-ca{end}.pem")).replace("#DOMAIN#", domain)
+        flags
+            .text_or(flag, &format!("#DOMAIN#-agent-ca{end}.pem"))
+            .replace("#DOMAIN#", domain)
     });
     let authority = Authority::load(&read(&ca, "CA")?, &read(&key, "CA key")?);
-    let pair = authority.and_then(|authority| authority.create(&spec)).map_err(failed)?;
+    let pair = authority
+        .and_then(|authority| authority.create(&spec))
+        .map_err(failed)?;
     if kind == "server" {
         console.print(SERVER_WARNING);
     }
@@ -212,7 +266,9 @@ pub(super) fn plain_name<'a>(
     if is_dns_name(name) || name == default {
         return Ok(name);
     }
-    Err(Failure::text(format!("-{flag}: {name:?} is not a valid part of a DNS name")))
+    Err(Failure::text(format!(
+        "-{flag}: {name:?} is not a valid part of a DNS name"
+    )))
 }
 
 pub(super) fn is_dns_name(name: &str) -> bool {
@@ -228,8 +284,12 @@ pub(super) fn failed(error: impl ToString) -> Failure {
 }
 
 fn read(file: &str, what: &str) -> Result<Vec<u8>, Failure> {
-    let unopened =
-        |why| Failure::text(format!("Error reading {what}: open {file}: {}", io_text(&why)));
+    let unopened = |why| {
+        Failure::text(format!(
+            "Error reading {what}: open {file}: {}",
+            io_text(&why)
+        ))
+    };
     fs::metadata(file).map_err(unopened)?;
     tribune_client::tls::read(Path::new(file))
         .map_err(|why| Failure::text(format!("Error reading {what}: {why}")))
@@ -248,20 +308,32 @@ fn as_sec1(pkcs8: &str) -> Option<String> {
     // The DER around the private key, with the name of the curve, and before the public key.
     const BEFORE: &[u8] = b"\x30\x77\x02\x01\x01\x04\x20";
     const BETWEEN: &[u8] = b"\xa0\x0a\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\xa1\x44\x03\x42\x00";
-    let text: String = pkcs8.lines().filter(|line| !line.starts_with('-')).collect();
+    let text: String = pkcs8
+        .lines()
+        .filter(|line| !line.starts_with('-'))
+        .collect();
     let der: [u8; 138] = STANDARD.decode(text).ok()?.try_into().ok()?;
     let der = [BEFORE, &der[36..68], BETWEEN, &der[73..]].concat();
-    let lines: String = der.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
-    Some(format!("-----BEGIN EC PRIVATE KEY-----\n{lines}-----END EC PRIVATE KEY-----\n"))
+    let lines: String = der
+        .chunks(48)
+        .map(|line| STANDARD.encode(line) + "\n")
+        .collect();
+    Some(format!(
+        "-----BEGIN EC PRIVATE KEY-----\n{lines}-----END EC PRIVATE KEY-----\n"
+    ))
 }
 
 /// Writes both files, or none.
 fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure> {
     let names = file_names(stem);
     let write = || -> io::Result<()> {
-        let (mut certificate, mut key) =
-            (private_file(names[0].as_ref())?, private_file(names[1].as_ref())?);
-        certificate.as_file().set_permissions(Permissions::from_mode(0o644))?;
+        let (mut certificate, mut key) = (
+            private_file(names[0].as_ref())?,
+            private_file(names[1].as_ref())?,
+        );
+        certificate
+            .as_file()
+            .set_permissions(Permissions::from_mode(0o644))?;
         certificate.write_all(pair.certificate.as_bytes())?;
         key.write_all(as_sec1(&pair.key).as_ref().unwrap_or(&pair.key).as_bytes())?;
         [certificate, key]
@@ -270,7 +342,9 @@ fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure
     };
     write()
         .map_err(|why| Failure::text(format!("Error writing {}: {}", names[0], io_text(&why))))?;
-    names.iter().for_each(|name| console.line(&format!("==> Saved {name}")));
+    names
+        .iter()
+        .for_each(|name| console.line(&format!("==> Saved {name}")));
     Ok(())
 }
 

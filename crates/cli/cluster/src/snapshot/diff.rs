@@ -21,7 +21,10 @@ values of keys are not compared.
 
     $ {program} snapshot diff -prefix=app/ backup.snap
 ",
-    flags: &[Flag::text("prefix", "Compare only the keys that begin with this.")],
+    flags: &[Flag::text(
+        "prefix",
+        "Compare only the keys that begin with this.",
+    )],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
 };
@@ -48,6 +51,8 @@ pub(super) fn compare(
         }
     };
     super::read(file, |row| add(Side::File, row))?;
-    super::read(LiveArchive::open(console, flags)?, |row| add(Side::Cluster, row))?;
+    super::read(LiveArchive::open(console, flags)?, |row| {
+        add(Side::Cluster, row)
+    })?;
     Ok(comparison.differences())
 }

@@ -31,7 +31,14 @@ impl<'a> LiveArchive<'a> {
         let download =
             download.map_err(|error| Failure::text(format!("Error saving snapshot: {error}")))?;
         let signals = runtime.block_on(async { Signals::listen() })?;
-        Ok(LiveArchive { console, download, signals, runtime, part: Cursor::default(), bytes: 0 })
+        Ok(LiveArchive {
+            console,
+            download,
+            signals,
+            runtime,
+            part: Cursor::default(),
+            bytes: 0,
+        })
     }
 }
 
@@ -49,7 +56,8 @@ impl Read for LiveArchive<'_> {
             let Some(part) = next? else { break };
             self.bytes += part.len() as u64;
             self.part = Cursor::new(part.into());
-            self.console.progress(&format!("Received {}", size(self.bytes)));
+            self.console
+                .progress(&format!("Received {}", size(self.bytes)));
         }
         self.part.read(buffer)
     }

@@ -25,9 +25,18 @@ size of its records.
 ",
     flags: &[
         FORMAT_FLAG,
-        Flag::uint("kvdepth", "With -kvdetails: how many key segments to group by; 2 by default."),
-        Flag::bool("kvdetails", "Also show the number and the size of keys by prefix."),
-        Flag::text("kvfilter", "With -kvdetails: only the keys that begin with this."),
+        Flag::uint(
+            "kvdepth",
+            "With -kvdetails: how many key segments to group by; 2 by default.",
+        ),
+        Flag::bool(
+            "kvdetails",
+            "Also show the number and the size of keys by prefix.",
+        ),
+        Flag::text(
+            "kvfilter",
+            "With -kvdetails: only the keys that begin with this.",
+        ),
     ],
     run: Run::Flags(inspect),
     ..Command::LOCAL
@@ -62,7 +71,9 @@ fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let why = failure.text.unwrap_or_default();
         Failure::text(format!("Error outputting enhanced snapshot data: {why}"))
     })?;
-    let depth = flags.uint("kvdepth").map_or(2, |depth| depth.try_into().unwrap_or(usize::MAX));
+    let depth = flags
+        .uint("kvdepth")
+        .map_or(2, |depth| depth.try_into().unwrap_or(usize::MAX));
     let (has_details, filter) = (flags.bool("kvdetails"), flags.text("kvfilter"));
     let mut keys = BTreeMap::<String, Count>::new();
     let contents = super::read(file, |row| {
@@ -72,7 +83,9 @@ fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         {
             let key = String::from_utf8_lossy(key.key());
             let segments: Vec<&str> = key.split('/').take(depth.max(1)).collect();
-            keys.entry(segments.join("/")).or_default().add(row.bytes() as u64);
+            keys.entry(segments.join("/"))
+                .or_default()
+                .add(row.bytes() as u64);
         }
     })?;
     let (records, keys) = (Sizes::of(contents.records), Sizes::of(keys));
@@ -87,9 +100,20 @@ fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.print(&indented(&shown, "   ")?);
         return Ok(());
     }
-    let Meta { id, size, index, term, version } = contents.meta;
+    let Meta {
+        id,
+        size,
+        index,
+        term,
+        version,
+    } = contents.meta;
     console.line(&format!(" {:<12} {id}", "ID"));
-    for (name, number) in [("Size", size), ("Index", index), ("Term", term), ("Version", version)] {
+    for (name, number) in [
+        ("Size", size),
+        ("Index", index),
+        ("Term", term),
+        ("Version", version),
+    ] {
         console.line(&format!(" {name:<12} {number}"));
     }
     console.print(&records.table("Type"));
@@ -104,7 +128,10 @@ struct Sizes(Vec<(String, Count)>);
 
 impl Sizes {
     fn of(groups: BTreeMap<impl Into<String>, Count>) -> Sizes {
-        let mut groups: Vec<_> = groups.into_iter().map(|(name, sum)| (name.into(), sum)).collect();
+        let mut groups: Vec<_> = groups
+            .into_iter()
+            .map(|(name, sum)| (name.into(), sum))
+            .collect();
         groups.order_by_key(|(_, sum)| Reverse(sum.bytes));
         Sizes(groups)
     }
@@ -127,7 +154,10 @@ impl Sizes {
         for (name, sum) in &self.0 {
             rows.push(row(name, &sum.records.to_string(), &size(sum.bytes)));
         }
-        rows.extend([row("----", "----", "----"), row("Total", "", &size(self.total()))]);
+        rows.extend([
+            row("----", "----", "----"),
+            row("Total", "", &size(self.total())),
+        ]);
         format!("\n{}", columns(&rows, COLUMN_GAP))
     }
 }

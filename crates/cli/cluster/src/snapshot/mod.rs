@@ -57,7 +57,9 @@ fn read(mut archive: impl Read, mut visit: impl FnMut(Row)) -> Result<Contents, 
 
 /// Keys have no slash at their start.
 fn prefix(flags: &Parsed) -> Option<&str> {
-    flags.text("prefix").map(|text| text.strip_prefix('/').unwrap_or(text))
+    flags
+        .text("prefix")
+        .map(|text| text.strip_prefix('/').unwrap_or(text))
 }
 
 /// True for a key with the prefix. Without a prefix, for every row.
@@ -67,7 +69,11 @@ fn is_selected(row: &Row, prefix: Option<&str>) -> bool {
 
 fn failed(what: &str) -> impl Fn(io::Error) -> Failure {
     move |error| {
-        let why = if error.raw_os_error().is_some() { io_text(&error) } else { error.to_string() };
+        let why = if error.raw_os_error().is_some() {
+            io_text(&error)
+        } else {
+            error.to_string()
+        };
         Failure::text(format!("{what}: {why}"))
     }
 }

@@ -26,14 +26,25 @@ pub(super) fn check(
         return Ok(false);
     }
     let runtime = runtime()?;
-    let names = runtime.block_on(client.catalog().datacenters().into_future()).unwrap_or_default();
-    let [home, _, ..] = names.as_slice() else { return Ok(false) };
+    let names = runtime
+        .block_on(client.catalog().datacenters().into_future())
+        .unwrap_or_default();
+    let [home, _, ..] = names.as_slice() else {
+        return Ok(false);
+    };
     let target = flags.given("datacenter").unwrap_or(home);
     let origin = read_origin(file).map_err(super::failed("Error reading snapshot"))?;
-    let Some(origin) = origin.other_than(target) else { return Ok(false) };
-    let all = runtime.block_on(raw::get(client, DATACENTERS_ROUTE, "", &[])).unwrap_or_default();
+    let Some(origin) = origin.other_than(target) else {
+        return Ok(false);
+    };
+    let all = runtime
+        .block_on(raw::get(client, DATACENTERS_ROUTE, "", &[]))
+        .unwrap_or_default();
     let all: Vec<DatacenterStatus> = decode::datacenters(all).unwrap_or_default();
-    if !all.iter().any(|row| row.name == origin && row.alive_servers > 0) {
+    if !all
+        .iter()
+        .any(|row| row.name == origin && row.alive_servers > 0)
+    {
         return Ok(false);
     }
     console.error(&format!(
@@ -42,7 +53,9 @@ pub(super) fn check(
          -datacenter={origin}"
     ));
     if asks && !console.confirm(&format!("Restore it in {target:?}?")) {
-        return Err(Failure::text("Nothing was changed. Answer yes, or pass -yes."));
+        return Err(Failure::text(
+            "Nothing was changed. Answer yes, or pass -yes.",
+        ));
     }
     Ok(true)
 }

@@ -19,7 +19,8 @@ pub(super) fn show(
     report: &RestoreReport,
     only_acl: bool,
 ) -> Result<(), Failure> {
-    file.rewind().map_err(super::failed("Error reading snapshot"))?;
+    file.rewind()
+        .map_err(super::failed("Error reading snapshot"))?;
     let held = SortedSet::from_iter(&report.held);
     let is_shown = |row: &Difference| {
         if row.kind == "key" && held.contains(&row.name) {

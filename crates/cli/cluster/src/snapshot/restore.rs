@@ -29,14 +29,23 @@ asks for confirmation on a terminal.
     $ {program} snapshot restore -prefix=app/ backup.snap
 ",
     flags: &[
-        Flag::bool("dry-run", "Only check the file, and show what a restore would change."),
+        Flag::bool(
+            "dry-run",
+            "Only check the file, and show what a restore would change.",
+        ),
         Flag::text(
             "prefix",
             "Restore only the keys that begin with this. Matching keys that are not in the file \
              are deleted. Keys that a session holds stay as they are.",
         ),
-        Flag::text("only", "With acl: replace only tokens, policies, roles and auth methods."),
-        Flag::bool("save", "Let a server save the current data first; true by default."),
+        Flag::text(
+            "only",
+            "With acl: replace only tokens, policies, roles and auth methods.",
+        ),
+        Flag::bool(
+            "save",
+            "Let a server save the current data first; true by default.",
+        ),
         Flag::bool("yes", "Do not ask for confirmation."),
     ],
     run: Run::Flags(run),
@@ -64,7 +73,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let has_warned = super::origin::check(console, flags, &client, &mut file)?;
     let (route, mut params) = match prefix {
         Some(prefix) => ("/v1/snapshot/keys", vec![("prefix", prefix)]),
-        None => (if only_acl { "/v1/snapshot/acl" } else { "/v1/snapshot" }, Vec::new()),
+        None => (
+            if only_acl {
+                "/v1/snapshot/acl"
+            } else {
+                "/v1/snapshot"
+            },
+            Vec::new(),
+        ),
     };
     let skips_save = prefix.is_none() && flags.text("save").is_some() && !flags.bool("save");
     params.extend(skips_save.then_some(("save", "false")));
@@ -92,15 +108,29 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     // Scripts read the standard output, and those that call it `consul` get Consul's.
     if console.is_consul() {
-        console.eprint(&report.tokens.as_ref().map(token_changes::warnings).unwrap_or_default());
+        console.eprint(
+            &report
+                .tokens
+                .as_ref()
+                .map(token_changes::warnings)
+                .unwrap_or_default(),
+        );
     } else {
         if !has_warned {
             warn_of_origin(console, &report);
         }
-        console.eprint(&report.tokens.as_ref().map(token_changes::text).unwrap_or_default());
+        console.eprint(
+            &report
+                .tokens
+                .as_ref()
+                .map(token_changes::text)
+                .unwrap_or_default(),
+        );
         if let Some(SavedBackup { node, path }) = &report.previous {
             let (only, path) = (if only_acl { " -only=acl" } else { "" }, shell_word(path));
-            console.error(&format!("The previous data is saved on {node}. To go back, run there:"));
+            console.error(&format!(
+                "The previous data is saved on {node}. To go back, run there:"
+            ));
             console.error(&format!("  tribune snapshot restore{only} {path}"));
         }
         warn_of_copies(console, flags, &report)?;
@@ -118,27 +148,40 @@ fn dry_run(
     only_acl: bool,
 ) -> Result<(), Failure> {
     let (prefix, mut selected) = (super::prefix(flags), 0);
-    let mut report =
-        super::read(&file, |row| selected += u64::from(is_selected(&row, prefix)))?.report;
+    let mut report = super::read(&file, |row| {
+        selected += u64::from(is_selected(&row, prefix))
+    })?
+    .report;
     if let Some(prefix) = prefix {
         report.keep_keys(prefix, selected).map_err(Failure::text)?;
     }
     if only_acl {
         report.keep_acl().map_err(Failure::text)?;
     }
-    let source = if report.is_from_consul { "Consul" } else { "Tribune" };
-    console.line(&format!("A valid snapshot of {source}, at index {}", report.index));
+    let source = if report.is_from_consul {
+        "Consul"
+    } else {
+        "Tribune"
+    };
+    console.line(&format!(
+        "A valid snapshot of {source}, at index {}",
+        report.index
+    ));
     console.print(&text(&report));
     let mut params = Vec::from_iter(prefix.map(|prefix| ("prefix", prefix)));
     params.extend(only_acl.then_some(("only", "acl")));
     match file.rewind() {
         Ok(()) => {
-            let sent = file.try_clone().map_err(super::failed("Error reading snapshot"))?;
+            let sent = file
+                .try_clone()
+                .map_err(super::failed("Error reading snapshot"))?;
             if let Some(report) = ask_cluster(console, flags, &params, sent)?
                 && let Err(failure) = preview::show(console, flags, file, &report, only_acl)
             {
                 let why = failure.text.unwrap_or_default();
-                console.error(&format!("The file was not compared with the cluster: {why}"));
+                console.error(&format!(
+                    "The file was not compared with the cluster: {why}"
+                ));
             }
         }
         Err(_) => console.error(&format!("{NOT_ASKED}: a pipe can be read only once")),
@@ -221,25 +264,46 @@ fn warn_of_copies(
 }
 
 fn held_text(report: &RestoreReport) -> String {
-    let names =
-        String::from_iter(report.held.iter().map(|key| format!("  {}\n", visible::line(key))));
-    if names.is_empty() { names } else { format!("Held locks, which stay as they are:\n{names}") }
+    let names = String::from_iter(
+        report
+            .held
+            .iter()
+            .map(|key| format!("  {}\n", visible::line(key))),
+    );
+    if names.is_empty() {
+        names
+    } else {
+        format!("Held locks, which stay as they are:\n{names}")
+    }
 }
 
 fn shell_word(path: &str) -> String {
-    let is_plain = path.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign));
-    if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
+    let is_plain = path
+        .chars()
+        .all(|sign| sign.is_alphanumeric() || "/._-".contains(sign));
+    if is_plain {
+        path.to_owned()
+    } else {
+        format!("'{}'", path.replace('\'', r"'\''"))
+    }
 }
 
 fn text(report: &RestoreReport) -> String {
-    let taken = report.taken.iter().map(|(what, count)| vec![format!("  {count}"), what.clone()]);
+    let taken = report
+        .taken
+        .iter()
+        .map(|(what, count)| vec![format!("  {count}"), what.clone()]);
     let text = format!("\nTaken:\n{}", table(&taken.collect::<Vec<_>>()));
     if report.left_out.is_empty() {
         return text;
     }
     let left_out = report.left_out.iter();
-    let left_out = left_out
-        .map(|(what, left)| vec![format!("  {}", left.count), format!("{what}: {}", left.reason)]);
+    let left_out = left_out.map(|(what, left)| {
+        vec![
+            format!("  {}", left.count),
+            format!("{what}: {}", left.reason),
+        ]
+    });
     let left_out = table(&left_out.collect::<Vec<_>>());
     format!("{text}Not taken:\n{left_out}Keep the archive: it is the only copy of these records.\n")
 }

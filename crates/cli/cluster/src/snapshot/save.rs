@@ -35,7 +35,10 @@ can read the file. With -stale it also works without a leader.
             "With -format=consul: the version that will restore the file, such as 1.8.7. What it \
              cannot hold is left out and listed. The default is the newest.",
         ),
-        Flag::text("format", "tribune (the default), or consul for a file that Consul restores."),
+        Flag::text(
+            "format",
+            "tribune (the default), or consul for a file that Consul restores.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
@@ -51,11 +54,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let version = match flags.given("consul-version") {
         Some(_) if !is_for_consul => {
-            return Err(Failure::with_usage("-consul-version needs -format=consul".to_owned()));
+            return Err(Failure::with_usage(
+                "-consul-version needs -format=consul".to_owned(),
+            ));
         }
-        Some(text) => {
-            text.parse::<ConsulVersion>().map_err(|why| Failure::text(why.to_string()))?
-        }
+        Some(text) => text
+            .parse::<ConsulVersion>()
+            .map_err(|why| Failure::text(why.to_string()))?,
         None => ConsulVersion::NEWEST,
     };
     let path = file_name(console, flags)?;
@@ -79,7 +84,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let losses =
             tribune_archive::convert_for_consul(&mut ours, meta, version, file.as_file_mut())
                 .map_err(failed("Error converting snapshot file"))?;
-        losses.iter().for_each(|loss| console.error(&format!("Warning: {loss}")));
+        losses
+            .iter()
+            .for_each(|loss| console.error(&format!("Warning: {loss}")));
     }
     keep(file, &path).map_err(failed("Error writing snapshot file"))?;
     console.line(&format!("Saved and verified snapshot to index {index}"));
@@ -95,8 +102,11 @@ fn copy(archive: &mut impl Read, file: &mut File) -> io::Result<()> {
 
 /// A new file next to `path`, which is deleted unless it is kept.
 fn temporary(path: &Path, state: &str) -> Result<NamedTempFile, Failure> {
-    let name =
-        format!("{}.{state}.tmp{}", path.display(), jiff::Timestamp::now().subsec_nanosecond());
+    let name = format!(
+        "{}.{state}.tmp{}",
+        path.display(),
+        jiff::Timestamp::now().subsec_nanosecond()
+    );
     private_file(Path::new(&name)).map_err(failed(&format!("{UNWRITABLE}: open {name}")))
 }
 
@@ -115,22 +125,39 @@ fn file_name(console: &mut Console, flags: &Parsed) -> Result<PathBuf, Failure> 
     let client = console.client(flags)?;
     let agent = console.wait(client.agent().itself(), "Error connecting to Consul agent")?;
     let agent = serde_json::json!(agent);
-    let text =
-        |pointer| agent.pointer(pointer).and_then(|value| value.as_str()).unwrap_or_default();
+    let text = |pointer| {
+        agent
+            .pointer(pointer)
+            .and_then(|value| value.as_str())
+            .unwrap_or_default()
+    };
     let additions = [
         ("version", text("/Config/Version")),
         ("dc", text("/Config/Datacenter")),
         ("node", text("/Config/NodeName")),
-        ("status", if text("/Stats/consul/leader") == "true" { "leader" } else { "follower" }),
+        (
+            "status",
+            if text("/Stats/consul/leader") == "true" {
+                "leader"
+            } else {
+                "follower"
+            },
+        ),
     ];
     let wanted: Vec<&str> = wanted.split(',').map(str::trim).collect();
-    if let Some(other) = wanted.iter().find(|word| additions.iter().all(|known| known.0 != **word))
+    if let Some(other) = wanted
+        .iter()
+        .find(|word| additions.iter().all(|known| known.0 != **word))
     {
-        return Err(Failure::with_usage(format!("Unknown part of -append-filename: {other}")));
+        return Err(Failure::with_usage(format!(
+            "Unknown part of -append-filename: {other}"
+        )));
     }
     let mut name = path.file_stem().unwrap_or_default().to_owned();
     for (_, addition) in additions.iter().filter(|(word, _)| wanted.contains(word)) {
         name.push(format!("-{}", addition.replace('/', "_")));
     }
-    Ok(path.with_file_name(name).with_added_extension(path.extension().unwrap_or_default()))
+    Ok(path
+        .with_file_name(name)
+        .with_added_extension(path.extension().unwrap_or_default()))
 }

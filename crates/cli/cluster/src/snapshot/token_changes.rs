@@ -9,9 +9,18 @@ const SHOWN_MAX: usize = 20;
 /// Empty if the file has the same tokens as the cluster.
 pub(super) fn text(changes: &TokenChanges) -> String {
     let mut text = [
-        list("Tokens that stay, because you or the agents need them", &changes.kept),
-        list("Tokens that stop working, because the file lacks them", &changes.removed),
-        list("Tokens in the backup that become valid, even if they were deleted", &changes.added),
+        list(
+            "Tokens that stay, because you or the agents need them",
+            &changes.kept,
+        ),
+        list(
+            "Tokens that stop working, because the file lacks them",
+            &changes.removed,
+        ),
+        list(
+            "Tokens in the backup that become valid, even if they were deleted",
+            &changes.added,
+        ),
     ]
     .concat();
     if let Some(primary) = &changes.copied_from {
@@ -28,8 +37,14 @@ pub(super) fn warnings(changes: &TokenChanges) -> String {
     let agents = Vec::from_iter(changes.unreported_agents.iter().map(agent));
     let orphans = &changes.without_method;
     let mut text = [
-        list("Warning: these tokens outlive their auth method. Replace and delete them", orphans),
-        list("Warning: these agents did not report their tokens, and may lose one", &agents),
+        list(
+            "Warning: these tokens outlive their auth method. Replace and delete them",
+            orphans,
+        ),
+        list(
+            "Warning: these agents did not report their tokens, and may lose one",
+            &agents,
+        ),
     ]
     .concat();
     if !agents.is_empty() {
@@ -48,13 +63,23 @@ pub(super) fn warnings(changes: &TokenChanges) -> String {
 
 fn list(title: &str, items: &[String]) -> String {
     let mut text = String::from_iter((!items.is_empty()).then(|| format!("{title}:\n")));
-    text.extend(items.iter().take(SHOWN_MAX).map(|item| format!("  {}\n", visible::line(item))));
+    text.extend(
+        items
+            .iter()
+            .take(SHOWN_MAX)
+            .map(|item| format!("  {}\n", visible::line(item))),
+    );
     let more = items.len().saturating_sub(SHOWN_MAX);
     text.extend((more > 0).then(|| format!("  and {more} more\n")));
     text
 }
 
-fn agent(UnreportedAgent { node, has_earlier_report }: &UnreportedAgent) -> String {
+fn agent(
+    UnreportedAgent {
+        node,
+        has_earlier_report,
+    }: &UnreportedAgent,
+) -> String {
     match has_earlier_report {
         true => format!("{node}: the tokens of its last report stay"),
         false => format!("{node}: the leader has no report of it"),

@@ -10,7 +10,10 @@ pub(super) fn to_strict(text: &str, is_settings: bool) -> String {
     while let Some(&byte) = bytes.get(at) {
         let rest = text.get(at..).unwrap_or_default();
         if let Some(length) = comment_bytes(rest) {
-            bytes[at..at + length].iter_mut().filter(|it| **it != b'\n').for_each(|it| *it = b' ');
+            bytes[at..at + length]
+                .iter_mut()
+                .filter(|it| **it != b'\n')
+                .for_each(|it| *it = b' ');
             (at, is_lenient) = (at + length, true);
             continue;
         }
@@ -20,7 +23,10 @@ pub(super) fn to_strict(text: &str, is_settings: bool) -> String {
         }
         at += if byte == b'"' { string_bytes(rest) } else { 1 };
     }
-    trailing.into_iter().filter(|_| is_lenient).for_each(|at| bytes[at] = b' ');
+    trailing
+        .into_iter()
+        .filter(|_| is_lenient)
+        .for_each(|at| bytes[at] = b' ');
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -38,7 +44,9 @@ fn string_bytes(text: &str) -> usize {
         is_escaped = !was_escaped && byte == b'\\';
         !was_escaped && byte == b'"'
     };
-    text.bytes().position(is_end).map_or(text.len(), |at| at + 1)
+    text.bytes()
+        .position(is_end)
+        .map_or(text.len(), |at| at + 1)
 }
 
 #[cfg(test)]

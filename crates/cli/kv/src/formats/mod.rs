@@ -112,7 +112,10 @@ impl Format {
         }
         let key = |(path, value): (Vec<String>, String)| {
             let key = [vec![stem.to_owned()], path].concat().join("/");
-            match key.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
+            match key
+                .split('/')
+                .any(|part| part.is_empty() || part.starts_with('.'))
+            {
                 true => Err(FormatError::InvalidKey(key)),
                 false => Ok((key, value.into_bytes())),
             }
@@ -134,7 +137,11 @@ impl Format {
             Err(_) if self == Format::Properties => {
                 content.iter().copied().map(char::from).collect()
             }
-            Err(error) => return Err(FormatError::NotUtf8 { byte: error.valid_up_to() + 1 }),
+            Err(error) => {
+                return Err(FormatError::NotUtf8 {
+                    byte: error.valid_up_to() + 1,
+                });
+            }
         };
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         Ok(match self {
@@ -164,11 +171,18 @@ fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result
 }
 
 fn parse_toml(text: &str) -> Result<DeValue<'_>, FormatError> {
-    DeTable::parse(text).map(|table| DeValue::Table(table.into_inner())).map_err(|error| {
-        let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
-        let line = before.matches('\n').count() + 1;
-        FormatError::Syntax { message: error.message().to_owned(), line }
-    })
+    DeTable::parse(text)
+        .map(|table| DeValue::Table(table.into_inner()))
+        .map_err(|error| {
+            let before = text
+                .get(..error.span().map_or(0, |span| span.start))
+                .unwrap_or_default();
+            let line = before.matches('\n').count() + 1;
+            FormatError::Syntax {
+                message: error.message().to_owned(),
+                line,
+            }
+        })
 }
 
 fn spread_toml(
@@ -186,7 +200,10 @@ fn spread_toml(
         DeValue::String(text) => leaves.add(path, text.to_string()),
         DeValue::Integer(number) => {
             let whole = i128::from_str_radix(number.as_str(), number.radix());
-            leaves.add(path, whole.map_or_else(|_| number.to_string(), |whole| whole.to_string()))
+            leaves.add(
+                path,
+                whole.map_or_else(|_| number.to_string(), |whole| whole.to_string()),
+            )
         }
         DeValue::Float(number) => leaves.add(path, number.as_str().to_owned()),
         DeValue::Boolean(truth) => leaves.add(path, truth.to_string()),
@@ -212,16 +229,19 @@ fn spread_hcl(
         Data::Object(all) => all
             .iter()
             .try_for_each(|it| spread_hcl(&it.value, lines, below(&path, &it.key), leaves)),
-        Data::List(all) => {
-            (0..).zip(all).try_for_each(|(at, it)| spread_hcl(it, lines, below(&path, at), leaves))
-        }
+        Data::List(all) => (0..)
+            .zip(all)
+            .try_for_each(|(at, it)| spread_hcl(it, lines, below(&path, at), leaves)),
         Data::Null => leaves.add(path, String::new()),
         Data::Text(text) => leaves.add(path, text.clone()),
         Data::Int(number) => leaves.add(path, number.to_string()),
         Data::Float(_) => {
             let line = lines.get(position.line - 1).unwrap_or(&"").chars();
             let is_part = |sign: &char| sign.is_ascii_digit() || "+-.eE".contains(*sign);
-            leaves.add(path, line.skip(position.column - 1).take_while(is_part).collect())
+            leaves.add(
+                path,
+                line.skip(position.column - 1).take_while(is_part).collect(),
+            )
         }
         Data::Bool(truth) => leaves.add(path, truth.to_string()),
     }
@@ -235,25 +255,40 @@ mod tests {
         let (stem, format) = Format::of(name).unwrap();
         let mut all = format.spread(stem, text.as_bytes())?;
         all.sort();
-        Ok(all.iter().map(|(key, it)| format!("{key}={} ", String::from_utf8_lossy(it))).collect())
+        Ok(all
+            .iter()
+            .map(|(key, it)| format!("{key}={} ", String::from_utf8_lossy(it)))
+            .collect())
     }
 
     #[test]
     fn all_formats_give_the_same_keys_whatever_their_line_ends() {
         for (name, text) in [
-            ("a.json", "{\"db\": {\"hosts\": [\"x\", \"é\"],\n \"port\": 5432}, \"on\": true}\n"),
+            (
+                "a.json",
+                "{\"db\": {\"hosts\": [\"x\", \"é\"],\n \"port\": 5432}, \"on\": true}\n",
+            ),
             (
                 "a.YML",
                 "db:\n  <<: {port: 5432, hosts: [z, z, z]}\n  hosts:\n  - x\n  - é\non: true\n",
             ),
-            ("a.toml", "on = true\n[db]\nhosts = ['x', 'é']\nport = 5432\n"),
-            ("a.hcl", "on = true\ndb {\n hosts = [\"x\", \"é\"]\n}\ndb { port = 5432 }\n"),
+            (
+                "a.toml",
+                "on = true\n[db]\nhosts = ['x', 'é']\nport = 5432\n",
+            ),
+            (
+                "a.hcl",
+                "on = true\ndb {\n hosts = [\"x\", \"é\"]\n}\ndb { port = 5432 }\n",
+            ),
             (
                 "a.properties",
                 "# c\non true\ndb.hosts.0=x\ndb.hosts.1 : \\u00e9\ndb.port=54\\\n  32\n",
             ),
         ] {
-            for text in [text.to_owned(), format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
+            for text in [
+                text.to_owned(),
+                format!("\u{feff}{}", text.replace('\n', "\r\n")),
+            ] {
                 let expected = "a/db/hosts/0=x a/db/hosts/1=é a/db/port=5432 a/on=true ";
                 assert_eq!(spread(name, &text).as_deref(), Ok(expected), "{name}");
             }
@@ -268,7 +303,11 @@ mod tests {
             ("a.toml", "'é' = ''\nv = [1.10, 0x10]"),
             ("a.hcl", "# c\n\"é\" = \"\", v = [1.10, 0x10]"),
         ] {
-            assert_eq!(spread(name, text).as_deref(), Ok("a/v/0=1.10 a/v/1=16 a/é= "), "{name}");
+            assert_eq!(
+                spread(name, text).as_deref(),
+                Ok("a/v/0=1.10 a/v/1=16 a/é= "),
+                "{name}"
+            );
         }
     }
 
@@ -279,7 +318,11 @@ mod tests {
             ("a.json", "{\n\"a\": }", "line 2"),
             ("a.yaml", "a: 1\nb: [\n", "unclosed bracket '[' at line 2"),
             ("a.yaml", "a: 1\n---\nb: 2\n", "several documents"),
-            ("a.yaml", &format!("a0: &a0 x\n{}", String::from_iter(laughs)), "more values"),
+            (
+                "a.yaml",
+                &format!("a0: &a0 x\n{}", String::from_iter(laughs)),
+                "more values",
+            ),
             ("a.properties", "a=1\n#---\na=2\n", "several documents"),
             ("a.json", "[1,]", "trailing comma"),
             ("appsettings.json", "[,]", "line 1"),
@@ -297,12 +340,20 @@ mod tests {
     fn files_are_accepted_as_their_programs_read_them() {
         let large = "9".repeat(50);
         for (name, text, expected) in [
-            ("a.yaml", "b:\n  c: &x [\n    1\n  ]\nd: *x", "a/b/c/0=1 a/d/0=1 "),
+            (
+                "a.yaml",
+                "b:\n  c: &x [\n    1\n  ]\nd: *x",
+                "a/b/c/0=1 a/d/0=1 ",
+            ),
             ("a.yaml", "b:\n  c: \"x\ny\"\n", "a/b/c=x y "),
             ("a.json", "{\"b\": 1e999, // c\n}", "a/b=1e999 "),
             ("settings.json", "[1,]", "settings/0=1 "),
             ("a.toml", &format!("b = {large}"), &format!("a/b={large} ")),
-            ("a.properties", "#---\nb=1\n# title\n#---\nc=2", "a/b=1 a/c=2 "),
+            (
+                "a.properties",
+                "#---\nb=1\n# title\n#---\nc=2",
+                "a/b=1 a/c=2 ",
+            ),
         ] {
             assert_eq!(spread(name, text).as_deref(), Ok(expected), "{text}");
         }

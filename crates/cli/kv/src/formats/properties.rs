@@ -30,7 +30,10 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, FormatError>
         };
         let (name, rest) = line.split_at(line.find(ends_name).unwrap_or(line.len()));
         let rest = rest.trim_start_matches(BLANKS);
-        let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(BLANKS);
+        let value = rest
+            .strip_prefix(['=', ':'])
+            .unwrap_or(rest)
+            .trim_start_matches(BLANKS);
         let (name, value) = (unescape(name).zip(unescape(value)))
             .ok_or(FormatError::UnicodeEscape { line: number })?;
         all.insert(name, value);
@@ -83,7 +86,11 @@ mod tests {
         let escaped = |sign: char| match sign {
             ' ' | '=' | ':' | '\\' | '#' | '!' => format!("\\{sign}"),
             '!'..='~' => sign.to_string(),
-            _ => sign.encode_utf16(&mut [0; 2]).iter().map(|it| format!("\\u{it:04x}")).collect(),
+            _ => sign
+                .encode_utf16(&mut [0; 2])
+                .iter()
+                .map(|it| format!("\\u{it:04x}"))
+                .collect(),
         };
         text.chars().map(escaped).collect()
     }

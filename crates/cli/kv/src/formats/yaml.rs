@@ -18,7 +18,11 @@ pub(super) fn check(text: &str) -> Result<(), FormatError> {
 
 pub(super) fn spread(text: &str) -> Result<Leaves, FormatError> {
     let yaml = validate(text)?;
-    let mut reader = Reader { events: yaml.events(), anchors: HashMap::new(), anchors_bytes: 0 };
+    let mut reader = Reader {
+        events: yaml.events(),
+        anchors: HashMap::new(),
+        anchors_bytes: 0,
+    };
     let mut documents = Vec::new();
     while let Some(event) = reader.events.next() {
         documents.extend(reader.node(event, 0)?);
@@ -38,7 +42,10 @@ fn validate(text: &str) -> Result<ValidYaml<'_>, FormatError> {
 }
 
 fn has_content(document: &Leaves) -> bool {
-    document.all.iter().any(|(path, value)| !path.is_empty() || !value.is_empty())
+    document
+        .all
+        .iter()
+        .any(|(path, value)| !path.is_empty() || !value.is_empty())
 }
 
 struct Reader<I> {
@@ -49,7 +56,9 @@ struct Reader<I> {
 
 impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
     fn next(&mut self, depth: usize) -> Result<Option<Leaves>, FormatError> {
-        let Some(event) = self.events.next() else { return Ok(None) };
+        let Some(event) = self.events.next() else {
+            return Ok(None);
+        };
         self.node(event, depth + 1)
     }
 
@@ -60,12 +69,23 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             _ if depth > DEPTH_MAX => return Err(FormatError::TooDeep(DEPTH_MAX)),
             Event::Alias { anchor_id, .. } => {
                 return Ok(Some(
-                    self.anchors.get(&anchor_id).ok_or(FormatError::RecursiveAlias)?.clone(),
+                    self.anchors
+                        .get(&anchor_id)
+                        .ok_or(FormatError::RecursiveAlias)?
+                        .clone(),
                 ));
             }
-            Event::Scalar { value, style, anchor_id, .. } => {
+            Event::Scalar {
+                value,
+                style,
+                anchor_id,
+                ..
+            } => {
                 let is_null = style.is_plain() && ["~", "null", "Null", "NULL"].contains(&&*value);
-                leaves.add(Vec::new(), if is_null { String::new() } else { value.into() })?;
+                leaves.add(
+                    Vec::new(),
+                    if is_null { String::new() } else { value.into() },
+                )?;
                 anchor_id
             }
             Event::SequenceStart { anchor_id, .. } => {
@@ -102,7 +122,9 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             if !names.insert(name.clone()) {
                 return Err(FormatError::RepeatedName(name));
             }
-            let Some(first) = self.events.next() else { break };
+            let Some(first) = self.events.next() else {
+                break;
+            };
             match first {
                 Event::SequenceStart { .. } if name == "<<" => {
                     let mut all = Leaves::default();
@@ -112,9 +134,11 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
                     }
                 }
                 first if name == "<<" => merged.extend(self.node(first, depth + 1)?),
-                first => {
-                    nest(&mut leaves, &name, self.node(first, depth + 1)?.unwrap_or_default())?
-                }
+                first => nest(
+                    &mut leaves,
+                    &name,
+                    self.node(first, depth + 1)?.unwrap_or_default(),
+                )?,
             }
         }
         // Its own names win, then the first map's names.
@@ -122,7 +146,8 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             let is_new = |path: &[String]| path.first().is_some_and(|name| !names.contains(name));
             let new = Vec::from_iter(other.all.into_iter().filter(|(path, _)| is_new(path)));
             names.extend(new.iter().filter_map(|(path, _)| path.first().cloned()));
-            new.into_iter().try_for_each(|(path, value)| leaves.add(path, value))?;
+            new.into_iter()
+                .try_for_each(|(path, value)| leaves.add(path, value))?;
         }
         Ok(leaves)
     }

@@ -45,7 +45,13 @@ impl ValidYaml<'_> {
     }
 
     pub fn events(&self) -> impl Iterator<Item = Event<'_>> {
-        let restore = |found| if self.masks.contains(&found) { unmask(found) } else { found };
+        let restore = |found| {
+            if self.masks.contains(&found) {
+                unmask(found)
+            } else {
+                found
+            }
+        };
         parser(&self.text).flatten().map(move |(mut event, _span)| {
             if let Event::Scalar { value, .. } = &mut event
                 && !self.masks.is_empty()
@@ -58,7 +64,9 @@ impl ValidYaml<'_> {
 }
 
 fn private_characters(text: &str) -> HashSet<char> {
-    text.chars().filter(|character| u32::from(*character) >= MASK_START).collect()
+    text.chars()
+        .filter(|character| u32::from(*character) >= MASK_START)
+        .collect()
 }
 
 fn parser(text: &str) -> Parser<'_> {
@@ -79,7 +87,10 @@ fn repair(text: &str, error: &ScanError) -> Option<String> {
         ErrorKind::CommentNotSeparated => Some(format!("{before} {after}")),
         // `[+, -]` and `[>=1.0]`
         ErrorKind::PlainScalarStartsWithDashFlowIndicator
-        | ErrorKind::UnexpectedCharacter { character: '>' | '|', .. } => {
+        | ErrorKind::UnexpectedCharacter {
+            character: '>' | '|',
+            ..
+        } => {
             let mut rest = after.chars();
             let masked = mask(rest.next()?);
             Some(format!("{before}{masked}{}", rest.as_str()))
@@ -97,7 +108,8 @@ fn repair(text: &str, error: &ScanError) -> Option<String> {
         // `*name: 1`, where YAML 1.2 takes the colon for a part of the name.
         _ if after.starts_with('*') => {
             let (name, rest) = after.split_at(after.find([':', ' ', '\t', '\r', '\n'])?);
-            rest.starts_with(':').then(|| format!("{before}{name} {rest}"))
+            rest.starts_with(':')
+                .then(|| format!("{before}{name} {rest}"))
         }
         // JSON that is indented with tabs, as the value of a key.
         ErrorKind::TabInBlockIndentation => {
@@ -112,7 +124,10 @@ fn mask(character: char) -> char {
 }
 
 fn unmask(character: char) -> char {
-    u32::from(character).checked_sub(MASK_START).and_then(char::from_u32).unwrap_or(character)
+    u32::from(character)
+        .checked_sub(MASK_START)
+        .and_then(char::from_u32)
+        .unwrap_or(character)
 }
 
 /// Within brackets, the white space at the start of a line has no meaning.
@@ -182,15 +197,27 @@ mod tests {
             ("é: \"#b\"#c\nd: [e]#f", &["é", "#b", "d", "e"][..]),
             ("a: [+, -]", &["a", "+", "-"]),
             ("a: [>=1.0, b]", &["a", ">=1.0", "b"]),
-            ("a: \x1b[1mb\x1b[0m\nc: '\x1b'", &["a", "\x1b[1mb\x1b[0m", "c", "\x1b"]),
+            (
+                "a: \x1b[1mb\x1b[0m\nc: '\x1b'",
+                &["a", "\x1b[1mb\x1b[0m", "c", "\x1b"],
+            ),
             ("a:\n|\n b\n", &["a", "b\n"]),
             ("a: b\x0cc\x0bd", &["a", "b\x0cc\x0bd"]),
             ("a: &k k\n*k: 1\nb:\n  *k: 2", &["a", "k", "1", "b", "2"]),
             ("a: ['\u{10ff41}', -]", &["a", "\u{10ff41}", "-"]),
             ("a:\n  b: [\n  c\n  ]", &["a", "b", "c"]),
-            ("a:\n  b: {\n\t\"c\": \"d\te\"#f\n\t}", &["a", "b", "c", "d\te"]),
-            ("a: [\n\t'b'\n]\nc: |\n  d\n  \te\n", &["a", "b", "c", "d\n\te\n"]),
-            ("a: \"Hello !name, welcome\"\nb: !Ref c", &["a", "Hello !name, welcome", "b", "c"]),
+            (
+                "a:\n  b: {\n\t\"c\": \"d\te\"#f\n\t}",
+                &["a", "b", "c", "d\te"],
+            ),
+            (
+                "a: [\n\t'b'\n]\nc: |\n  d\n  \te\n",
+                &["a", "b", "c", "d\n\te\n"],
+            ),
+            (
+                "a: \"Hello !name, welcome\"\nb: !Ref c",
+                &["a", "Hello !name, welcome", "b", "c"],
+            ),
         ] {
             assert_eq!(scalars(text).unwrap(), expected, "{text}");
         }
@@ -198,8 +225,16 @@ mod tests {
 
     #[test]
     fn a_mistake_keeps_its_line_after_a_repair() {
-        for (text, line) in [("a:\n  b: 'c'\n\td: e", 3), ("a: 'b'#c\nd: e: f", 2), ("a: *b", 1)] {
-            assert_eq!(ValidYaml::new(text).unwrap_err().marker().line(), line, "{text}");
+        for (text, line) in [
+            ("a:\n  b: 'c'\n\td: e", 3),
+            ("a: 'b'#c\nd: e: f", 2),
+            ("a: *b", 1),
+        ] {
+            assert_eq!(
+                ValidYaml::new(text).unwrap_err().marker().line(),
+                line,
+                "{text}"
+            );
         }
     }
 

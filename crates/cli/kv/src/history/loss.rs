@@ -44,7 +44,9 @@ impl NewLimits {
             };
         }
         let number = |name| flags.text(name)?.parse().ok();
-        let age = flags.text("age").and_then(|text| text.parse::<GoDuration>().ok());
+        let age = flags
+            .text("age")
+            .and_then(|text| text.parse::<GoDuration>().ok());
         NewLimits {
             changes: number("history"),
             age: age.map(GoDuration::to_std),
@@ -65,8 +67,11 @@ pub(crate) fn of_new_limits(
         return Some(Loss::Certain);
     }
     let changes_max = new.changes.filter(|changes| *changes < old.history.into());
-    let age =
-        new.age.filter(|age| old.age.parse().is_ok_and(|old: GoDuration| *age < old.to_std()));
+    let age = new.age.filter(|age| {
+        old.age
+            .parse()
+            .is_ok_and(|old: GoDuration| *age < old.to_std())
+    });
     // The other two limits do not apply to a prefix that has its own.
     let others = Vec::from_iter(rules.iter().filter(|rule| !rule.prefix.is_empty()));
     let others_bytes: u64 = others.iter().map(|rule| rule.used_bytes).sum();
@@ -77,8 +82,13 @@ pub(crate) fn of_new_limits(
     let expired = age.map(|age| soon.unwrap_or_default().saturating_sub(age));
     let mut counts = BTreeMap::<String, u64>::new();
     let found = has_version(requests, |version| {
-        let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else { return false };
-        if others.iter().any(|rule| version.key.starts_with(&rule.prefix)) {
+        let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else {
+            return false;
+        };
+        if others
+            .iter()
+            .any(|rule| version.key.starts_with(&rule.prefix))
+        {
             return false;
         }
         let count = counts.entry(version.key).or_default();
@@ -99,15 +109,26 @@ fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool)
     let (limit, mut before) = (PAGE_VERSIONS.to_string(), u64::MAX);
     loop {
         let end = before.to_string();
-        let query = [("history", ""), ("values", "false"), ("limit", &limit), ("before", &end)];
-        let answer = requests.wait(raw::read(&requests.client, (KV, ""), &query).answer()).ok()?;
+        let query = [
+            ("history", ""),
+            ("values", "false"),
+            ("limit", &limit),
+            ("before", &end),
+        ];
+        let answer = requests
+            .wait(raw::read(&requests.client, (KV, ""), &query).answer())
+            .ok()?;
         let page: Vec<KeyVersion> = decode(answer.value).ok()?;
         // A full page may end within a change, so the next one begins with that change. Of a change
         // that fills a page, the first keys stand for the others.
-        let cut = page.last().filter(|_| page.len() >= PAGE_VERSIONS).map(|last| last.index);
+        let cut = page
+            .last()
+            .filter(|_| page.len() >= PAGE_VERSIONS)
+            .map(|last| last.index);
         let is_one_change = page.first().map(|first| first.index) == cut;
-        let mut whole =
-            page.into_iter().filter(|version| is_one_change || Some(version.index) != cut);
+        let mut whole = page
+            .into_iter()
+            .filter(|version| is_one_change || Some(version.index) != cut);
         if whole.any(&mut matches) {
             return Some(true);
         }

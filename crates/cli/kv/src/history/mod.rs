@@ -25,7 +25,10 @@ The last column shows the flags, if any version has some.
     flags: &[
         Flag::count("before", "List only versions with a lower index."),
         FORMAT_FLAG,
-        Flag::count("limit", "The maximum number of versions to list; 100 by default."),
+        Flag::count(
+            "limit",
+            "The maximum number of versions to list; 100 by default.",
+        ),
         RECURSE,
     ],
     word_rule: WordRule::FlagsAnywhere,
@@ -59,13 +62,23 @@ const VALUE_CHARS_MAX: usize = 40;
 
 fn history(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let ((key, mut query), as_json) = (target(flags)?, wants_json(flags)?);
-    query.extend(params(flags, &["before", "limit"]).into_iter().chain([("history", "".into())]));
+    query.extend(
+        params(flags, &["before", "limit"])
+            .into_iter()
+            .chain([("history", "".into())]),
+    );
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
     let versions: Vec<KeyVersion> = requests.get((KV, key), &query)?;
     if versions.is_empty() && !as_json {
-        let hint = if key.ends_with('/') { "" } else { ". A prefix needs a trailing slash" };
-        return Err(failure(format!("No history that the token may read for: {key}{hint}")));
+        let hint = if key.ends_with('/') {
+            ""
+        } else {
+            ". A prefix needs a trailing slash"
+        };
+        return Err(failure(format!(
+            "No history that the token may read for: {key}{hint}"
+        )));
     }
     output::show(console, as_json, &versions, |versions| {
         let head = ["Index", "Time", "Key", "Author", "Reason", "Value", "Flags"];
@@ -88,14 +101,23 @@ fn row(all: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
         Ok(text) if text.chars().count() <= VALUE_CHARS_MAX => text.to_owned(),
         _ => format!("({} bytes)", version.value.0.len()),
     };
-    let known = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
+    let known = |text: &str| {
+        if text.is_empty() {
+            "-".to_owned()
+        } else {
+            text.to_owned()
+        }
+    };
     let reason = match &time {
         Some(_) => &version.reason,
         None if burst_start(all, version).is_some() => "(burst shortened: changes were dropped)",
         None => "(only its value is in the history)",
     };
-    let flags =
-        if version.deleted || version.missing { "-".to_owned() } else { version.flags.to_string() };
+    let flags = if version.deleted || version.missing {
+        "-".to_owned()
+    } else {
+        version.flags.to_string()
+    };
     vec![
         version.index.to_string(),
         known(time.as_deref().unwrap_or_default()),
@@ -119,11 +141,17 @@ fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let ((key, of_target), as_json) = (target(flags)?, wants_json(flags)?);
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
-    let past = Past { requests: &requests, key, of_target: &of_target };
+    let past = Past {
+        requests: &requests,
+        key,
+        of_target: &of_target,
+    };
     let index = flags.text("index");
     if !as_json {
         let (versions, _) = past.recent().unwrap_or_default();
-        burst_notes(&versions, index).iter().for_each(|note| console.error(note));
+        burst_notes(&versions, index)
+            .iter()
+            .for_each(|note| console.error(note));
     }
     let keys = past.diff(index, params(flags, &["to"]))?;
     match keys.is_empty() {

@@ -28,19 +28,28 @@ pub(crate) struct Past<'a> {
 impl Past<'_> {
     /// The newest versions without their values, and the index of the answer.
     pub fn recent(&self) -> Result<(Vec<KeyVersion>, u64), Failure> {
-        self.versions(vec![("limit", RECENT_MAX.to_string()), ("values", "false".to_owned())])
+        self.versions(vec![
+            ("limit", RECENT_MAX.to_string()),
+            ("values", "false".to_owned()),
+        ])
     }
 
     /// The differences since an index, or made by the last change. `more` has other parameters.
     pub fn diff(&self, index: Option<&str>, more: Params) -> Result<Vec<KeyDiff>, Failure> {
         let from = vec![("diff", index.unwrap_or_default().to_owned())];
-        self.requests.get((KV, self.key), &[self.of_target.clone(), from, more].concat())
+        self.requests.get(
+            (KV, self.key),
+            &[self.of_target.clone(), from, more].concat(),
+        )
     }
 
     /// Warns that an undo of the newest version would bring back what an undo has reverted.
     pub fn undo_note(&self, versions: &[KeyVersion]) -> Option<String> {
         let last = versions.first()?;
-        let given = last.reason.strip_prefix("undo to index ").and_then(|index| index.parse().ok());
+        let given = last
+            .reason
+            .strip_prefix("undo to index ")
+            .and_then(|index| index.parse().ok());
         let (what, index) = match (given, last.reason.as_str()) {
             (Some(index), _) => ("was an undo", Some(index)),
             (None, "undo") => ("was an undo", self.index_before_change(last.index - 1)),
@@ -48,7 +57,9 @@ impl Past<'_> {
             (None, "") => return None,
             (None, _) => {
                 // A deletion proves nothing: every key was absent once.
-                let mut changed = versions.iter().take_while(|version| version.index == last.index);
+                let mut changed = versions
+                    .iter()
+                    .take_while(|version| version.index == last.index);
                 let index = self.restored_index(&changed.find(|version| !version.deleted)?.key)?;
                 ("restored earlier values, as an undo does", Some(index))
             }
@@ -73,21 +84,32 @@ impl Past<'_> {
         };
         let first = self.index_before_change(index);
         let earlier = std::iter::successors(first, |index| self.index_before_change(*index));
-        earlier.take(STEPS_BACK_MAX).find(|from| differs(*from, last - 1) && differs(*from, last))
+        earlier
+            .take(STEPS_BACK_MAX)
+            .find(|from| differs(*from, last - 1) && differs(*from, last))
     }
 
     /// The index just before the last change up to this one.
     fn index_before_change(&self, index: u64) -> Option<u64> {
         let before = index.saturating_add(1).to_string();
-        let (found, _) = self.versions(vec![("limit", "1".to_owned()), ("before", before)]).ok()?;
-        found.first().filter(|change| change.time.is_some()).map(|change| change.index - 1)
+        let (found, _) = self
+            .versions(vec![("limit", "1".to_owned()), ("before", before)])
+            .ok()?;
+        found
+            .first()
+            .filter(|change| change.time.is_some())
+            .map(|change| change.index - 1)
     }
 
     /// An earlier index at which this key, and all others, were as they are now. None also if no
     /// path can name the key.
     fn restored_index(&self, key: &str) -> Option<u64> {
         let of_key = vec![("recurse", "false".to_owned())];
-        let past = Past { requests: self.requests, key, of_target: &of_key };
+        let past = Past {
+            requests: self.requests,
+            key,
+            of_target: &of_key,
+        };
         let (versions, _) = past.versions(Vec::new()).ok()?;
         let now = versions.first()?;
         let is_same = |old: &KeyVersion| {
@@ -95,11 +117,19 @@ impl Past<'_> {
                 == (now.deleted, false, now.flags, &now.value)
         };
         let index = versions.windows(2).find(|pair| is_same(&pair[1]))?[0].index - 1;
-        self.diff(Some(&index.to_string()), Vec::new()).ok()?.is_empty().then_some(index)
+        self.diff(Some(&index.to_string()), Vec::new())
+            .ok()?
+            .is_empty()
+            .then_some(index)
     }
 
     fn versions(&self, more: Params) -> Result<(Vec<KeyVersion>, u64), Failure> {
-        let query = [self.of_target.clone(), vec![("history", String::new())], more].concat();
+        let query = [
+            self.of_target.clone(),
+            vec![("history", String::new())],
+            more,
+        ]
+        .concat();
         self.requests.get_with_index((KV, self.key), &query)
     }
 }
@@ -111,7 +141,11 @@ pub(super) fn burst_start<'a>(
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
     let is_earlier = |other: &&KeyVersion| other.index < version.index && other.key == version.key;
-    version.time.is_none().then(|| versions.iter().find(is_earlier)).flatten()
+    version
+        .time
+        .is_none()
+        .then(|| versions.iter().find(is_earlier))
+        .flatten()
 }
 
 /// A line for each shortened burst after an index, or else for each that the last change ends.

@@ -50,7 +50,9 @@ pub(super) fn start(
     deadline: Duration,
 ) -> io::Result<Job> {
     let mut command = if flags.text("shell").is_none() || flags.bool("shell") {
-        let shell = console.variable_os("SHELL").filter(|shell| !shell.is_empty());
+        let shell = console
+            .variable_os("SHELL")
+            .filter(|shell| !shell.is_empty());
         let mut command = Command::new(shell.unwrap_or_else(|| "/bin/sh".into()));
         command.arg("-c").arg(words.join(" "));
         command
@@ -61,7 +63,11 @@ pub(super) fn start(
     };
     command.env("CONSUL_LOCK_HELD", "true");
     let reads = flags.bool("pass-stdin");
-    command.stdin(if reads { Stdio::inherit() } else { Stdio::null() });
+    command.stdin(if reads {
+        Stdio::inherit()
+    } else {
+        Stdio::null()
+    });
     let reads_terminal = reads && io::stdin().is_terminal();
     if !reads_terminal {
         // Ctrl-Z is caught and ignored: it would pause only this process, which renews the lock.
@@ -69,8 +75,16 @@ pub(super) fn start(
     }
     let adoption = Adoption::begin();
     let (child, processes) = Processes::spawn(&mut command, reads_terminal)?;
-    let id = child.id().ok_or_else(|| io::Error::other("the program has no process id"))?;
-    let mut job = Job { child, id: id.cast_signed(), processes, adoption, watchdog: None };
+    let id = child
+        .id()
+        .ok_or_else(|| io::Error::other("the program has no process id"))?;
+    let mut job = Job {
+        child,
+        id: id.cast_signed(),
+        processes,
+        adoption,
+        watchdog: None,
+    };
     if !reads_terminal {
         match Watchdog::start(console.program(), job.id, deadline, &job.adoption) {
             Ok(watchdog) => {
@@ -89,7 +103,13 @@ pub(super) fn start(
 
 /// Also returns the Ctrl-C that the caller must pass on, after it has released the lock.
 pub(super) async fn run(
-    Job { mut child, id, processes, adoption, mut watchdog }: Job,
+    Job {
+        mut child,
+        id,
+        processes,
+        adoption,
+        mut watchdog,
+    }: Job,
     signals: &mut Signals,
     lost: impl Future<Output = ()>,
     deadline: impl Fn() -> Duration,
@@ -107,7 +127,11 @@ pub(super) async fn run(
     let mut next_look = Instant::now();
     let (status, interrupt) = loop {
         let is_overdue = async move {
-            if let Some(at) = kill_at { sleep_until(at).await } else { pending().await }
+            if let Some(at) = kill_at {
+                sleep_until(at).await
+            } else {
+                pending().await
+            }
         };
         tokio::select! {
             biased;
@@ -165,8 +189,13 @@ async fn wait_for_end(
         // The Ctrl-C that has ended the program may still be on its way to this process.
         sleep(POLL_INTERVAL).await;
     }
-    let interrupt = status.as_ref().ok().and_then(|status| processes.interrupt(*status));
-    let is_interrupted = status.as_ref().is_ok_and(|status| processes.was_interrupted(*status));
+    let interrupt = status
+        .as_ref()
+        .ok()
+        .and_then(|status| processes.interrupt(*status));
+    let is_interrupted = status
+        .as_ref()
+        .is_ok_and(|status| processes.was_interrupted(*status));
     if is_interrupted && timeout(STOP_TIME_MAX, processes.ended()).await.is_err() {
         was_signalled.set(true);
         processes.send(Signal::KILL);

@@ -37,7 +37,10 @@ impl Sighting {
         if !pair.session.is_empty() {
             holders.push(pair.session.clone());
         }
-        Sighting { create_index: pair.create_index, holders }
+        Sighting {
+            create_index: pair.create_index,
+            holders,
+        }
     }
 }
 
@@ -67,7 +70,11 @@ impl EvictedHolders {
     pub async fn stopped(mut self, wanted: &Wanted) {
         if self.last_sighting.is_some() {
             // The lock may have been granted before `follow` saw the deletion.
-            while self.read(wanted, 0).await.is_err_and(|error| error.is_transient()) {
+            while self
+                .read(wanted, 0)
+                .await
+                .is_err_and(|error| error.is_transient())
+            {
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -80,7 +87,12 @@ impl EvictedHolders {
 
     /// Waits for an index above `after`, notes the key, and returns the index of the response.
     async fn read(&mut self, wanted: &Wanted, after: u64) -> Result<u64, Error> {
-        let read = wanted.client.kv().get(&wanted.key).consistent().timeout(REQUEST_TIME_MAX);
+        let read = wanted
+            .client
+            .kv()
+            .get(&wanted.key)
+            .consistent()
+            .timeout(REQUEST_TIME_MAX);
         let answer = read.after(after).wait(CHANGE_WAIT).answer().await?;
         self.note(Instant::now(), answer.value.as_ref().map(Sighting::of));
         Ok(answer.meta.index)
@@ -105,7 +117,10 @@ mod tests {
     use super::*;
 
     fn held(create_index: u64, holder: &str) -> Sighting {
-        Sighting { create_index, holders: vec![holder.to_owned()] }
+        Sighting {
+            create_index,
+            holders: vec![holder.to_owned()],
+        }
     }
 
     #[test]

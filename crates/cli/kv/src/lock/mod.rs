@@ -45,7 +45,10 @@ program gets SIGTERM, and a second later SIGKILL.
         Flag::text("name", "The name of the session."),
         Flag::bool("pass-stdin", "Let the program read the standard input."),
         Flag::bool("shell", "Run the command with $SHELL; true by default."),
-        Flag::text("timeout", "Give up if the lock is not free within this time, such as 30s."),
+        Flag::text(
+            "timeout",
+            "Give up if the lock is not free within this time, such as 30s.",
+        ),
         Flag::text("try", "The same as -timeout."),
         Flag::bool("verbose", "Show each step."),
     ],
@@ -97,7 +100,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (prefix, words) = match flags.words.as_slice() {
         [prefix, dashes, words @ ..] if dashes == "--" && !words.is_empty() => (prefix, words),
         [prefix, words @ ..] if words.first().is_some_and(|word| word != "--") => (prefix, words),
-        _ => return Err(Failure::text("Key prefix and child command must be specified")),
+        _ => {
+            return Err(Failure::text(
+                "Key prefix and child command must be specified",
+            ));
+        }
     };
     if words[0].starts_with('-') {
         let flag = &words[0];
@@ -108,7 +115,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let wait_max = flags.duration("timeout")?.or(flags.duration("try")?);
     let session_name = format!("Consul lock for '{}' at '{prefix}'", words.join(" "));
-    let segments = prefix.split('/').filter(|segment| !matches!(*segment, "" | "."));
+    let segments = prefix
+        .split('/')
+        .filter(|segment| !matches!(*segment, "" | "."));
     let prefix: String = segments.flat_map(|segment| [segment, "/"]).collect();
     let wanted = Wanted {
         client: console.client(flags)?,
@@ -116,7 +125,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         prefix,
         holders_max,
         session_name: flags.text_or("name", &session_name).to_owned(),
-        wait_max: wait_max.filter(|time| !time.is_zero()).unwrap_or(Duration::MAX),
+        wait_max: wait_max
+            .filter(|time| !time.is_zero())
+            .unwrap_or(Duration::MAX),
     };
     runtime()?.block_on(hold_and_run(console, flags, &wanted, words))
 }
@@ -157,7 +168,9 @@ async fn hold_and_run(
     }
     let holding = holding
         .map_err(|why| Failure::text(format!("Lock acquisition failed: {why}")))?
-        .ok_or(Failure::text("Shutdown triggered or timeout during lock acquisition"))?;
+        .ok_or(Failure::text(
+            "Shutdown triggered or timeout during lock acquisition",
+        ))?;
     say(console, "Starting handler");
     let deadline = || holding.lease_end() + STOP_TIME_AFTER_LOSS;
     // This process may have been paused since it got the lock.
@@ -166,9 +179,10 @@ async fn hold_and_run(
     } else {
         match child::start(console, flags, words, deadline()) {
             Ok(job) => child::run(job, &mut signals, holding.lost(wanted), deadline).await,
-            Err(error) => {
-                (End::Failed(format!("Error starting handler: {}", io_text(&error))), None)
-            }
+            Err(error) => (
+                End::Failed(format!("Error starting handler: {}", io_text(&error))),
+                None,
+            ),
         }
     };
     if let End::Failed(why) = &end {
@@ -189,7 +203,11 @@ async fn hold_and_run(
         interrupt.pass_on();
     }
     let has_failed = end != End::Succeeded && flags.bool("child-exit-code");
-    if has_failed { Err(Failure::code(EXIT_CHILD_FAILED)) } else { Ok(()) }
+    if has_failed {
+        Err(Failure::code(EXIT_CHILD_FAILED))
+    } else {
+        Ok(())
+    }
 }
 
 impl Wanted {
@@ -201,7 +219,9 @@ impl Wanted {
             never = evicted.follow(self) => match never {},
             holding = self.compete(signals) => holding?,
         };
-        let Some(holding) = holding else { return Ok(None) };
+        let Some(holding) = holding else {
+            return Ok(None);
+        };
         let may_start = tokio::select! {
             biased;
             _ = signals.next() => Ok(false),
@@ -218,14 +238,23 @@ impl Wanted {
 
     /// Returns when this process holds the lock. None after a signal, or if the time is over.
     async fn compete(&self, signals: &mut Signals) -> Result<Option<Holding>, Error> {
-        let session = SessionCreate { name: self.session_name.clone(), ..Default::default() };
+        let session = SessionCreate {
+            name: self.session_name.clone(),
+            ..Default::default()
+        };
         if self.holders_max > 1 {
-            return Ok(Slot::acquire(self, session, signals).await?.map(Holding::Slot));
+            return Ok(Slot::acquire(self, session, signals)
+                .await?
+                .map(Holding::Slot));
         }
         let acquire = async {
             // A wrong address is an error at once.
             self.client.status().leader().await?;
-            self.client.lock(&self.key).session(session).try_acquire(self.wait_max).await
+            self.client
+                .lock(&self.key)
+                .session(session)
+                .try_acquire(self.wait_max)
+                .await
         };
         tokio::select! {
             biased;
@@ -252,7 +281,13 @@ impl Wanted {
             return Ok(Cleanup::KeyDeleted);
         };
         let is_free = pair.session.is_empty() && pair.flags == LOCK_FLAGS;
-        if is_free && self.client.kv().delete_cas(&self.key, pair.modify_index).await? {
+        if is_free
+            && self
+                .client
+                .kv()
+                .delete_cas(&self.key, pair.modify_index)
+                .await?
+        {
             return Ok(Cleanup::KeyDeleted);
         }
         Ok(Cleanup::KeyInUse)

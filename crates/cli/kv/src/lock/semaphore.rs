@@ -62,9 +62,17 @@ impl Semaphore {
 
     /// Waits up to `wait` for an index above `after`, and then reads the semaphore.
     async fn read(wanted: &Wanted, after: u64, wait: Duration) -> Result<Semaphore, Error> {
-        let list = wanted.client.kv().list(&wanted.prefix).consistent().timeout(REQUEST_TIME_MAX);
+        let list = wanted
+            .client
+            .kv()
+            .list(&wanted.prefix)
+            .consistent()
+            .timeout(REQUEST_TIME_MAX);
         let answer = list.after(after).wait(wait).answer().await?;
-        let mut found = Semaphore { limit: wanted.holders_max, ..Semaphore::default() };
+        let mut found = Semaphore {
+            limit: wanted.holders_max,
+            ..Semaphore::default()
+        };
         if let Some(pair) = answer.value.iter().find(|pair| pair.key == wanted.key) {
             let stored = Semaphore::decode(pair);
             found = stored.ok_or_else(|| Error::LockConflict(wanted.key.clone()))?;
@@ -72,10 +80,19 @@ impl Semaphore {
         }
         if found.limit != wanted.holders_max {
             let limits = format!("lock: {}, local: {}", found.limit, wanted.holders_max);
-            return Err(Error::Invalid(format!("semaphore limit conflict ({limits})")));
+            return Err(Error::Invalid(format!(
+                "semaphore limit conflict ({limits})"
+            )));
         }
-        found.contenders = answer.value.iter().map(|pair| pair.session.clone()).collect();
-        let without_key = found.holders.keys().filter(|holder| !found.contenders.contains(*holder));
+        found.contenders = answer
+            .value
+            .iter()
+            .map(|pair| pair.session.clone())
+            .collect();
+        let without_key = found
+            .holders
+            .keys()
+            .filter(|holder| !found.contenders.contains(*holder));
         found.vanished = without_key.cloned().collect();
         found.index = answer.meta.index;
         Ok(found)
@@ -130,7 +147,11 @@ impl Slot {
         signals: &mut Signals,
     ) -> Result<Option<Slot>, Error> {
         let ttl = GoDuration::from(LOCK_SESSION_TTL).to_string();
-        let session = SessionCreate { ttl, behavior: "delete".to_owned(), ..session };
+        let session = SessionCreate {
+            ttl,
+            behavior: "delete".to_owned(),
+            ..session
+        };
         let sessions = wanted.client.session();
         let id = sessions.create(&session).await?;
         let slot = Slot(sessions.keep_alive(&id, LOCK_SESSION_TTL));
@@ -187,7 +208,11 @@ impl Slot {
 /// True once the session has a slot; false if the time is over. Fails if the session has ended.
 async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
     let value = Value::default().flags(SEMAPHORE_FLAGS);
-    wanted.client.kv().acquire(contender_key(wanted, session), value, session).await?;
+    wanted
+        .client
+        .kv()
+        .acquire(contender_key(wanted, session), value, session)
+        .await?;
     let began = Instant::now();
     let mut index = 0;
     let mut wait = CHANGE_WAIT;
@@ -204,7 +229,11 @@ async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
                 return Ok(true);
             }
             // The end of a lock-delay wakes no blocking query, so the contender polls.
-            wait = if found.vanished.is_empty() { CHANGE_WAIT } else { RETRY_PAUSE };
+            wait = if found.vanished.is_empty() {
+                CHANGE_WAIT
+            } else {
+                RETRY_PAUSE
+            };
             found.remove_stopped(wanted, session).await?;
             found.holders.insert(session.to_owned(), true);
             if found.holders.len() > found.limit || !found.store(wanted).await? {
@@ -230,13 +259,21 @@ async fn leave(wanted: &Wanted, session: &str) -> Result<Cleanup, Error> {
         let mut found = Semaphore::read(wanted, 0, CHANGE_WAIT).await?;
         if !found.remove(session) {
             let is_absent = found.modify_index == 0;
-            return Ok(if is_absent { Cleanup::KeyDeleted } else { Cleanup::KeyInUse });
+            return Ok(if is_absent {
+                Cleanup::KeyDeleted
+            } else {
+                Cleanup::KeyInUse
+            });
         }
         // This fails if our session has ended. The next contender then cleans up.
         let _ = found.remove_stopped(wanted, session).await;
         if found.store(wanted).await? {
             let is_empty = found.holders.is_empty();
-            return Ok(if is_empty { Cleanup::KeyDeleted } else { Cleanup::KeyInUse });
+            return Ok(if is_empty {
+                Cleanup::KeyDeleted
+            } else {
+                Cleanup::KeyInUse
+            });
         }
     }
     Ok(Cleanup::KeyInUse)
@@ -256,12 +293,21 @@ async fn probe_lock_delay(wanted: &Wanted, key: &str, session: &str) -> Result<b
 
 /// The sessions that have a slot. The list is empty if the key is not a semaphore.
 pub(super) fn holders_in(pair: &KvPair) -> Vec<String> {
-    Semaphore::decode(pair).unwrap_or_default().holders.into_keys().collect()
+    Semaphore::decode(pair)
+        .unwrap_or_default()
+        .holders
+        .into_keys()
+        .collect()
 }
 
 /// Also returns false after an error, or if the token may not read the session.
 pub(super) async fn is_session_alive(wanted: &Wanted, session: &str) -> bool {
-    let read = wanted.client.session().info(session).consistent().timeout(REQUEST_TIME_MAX);
+    let read = wanted
+        .client
+        .session()
+        .info(session)
+        .consistent()
+        .timeout(REQUEST_TIME_MAX);
     matches!(read.await, Ok(Some(_)))
 }
 

@@ -54,7 +54,11 @@ impl Watchdog {
         connection.set_nonblocking(true)?;
         let process = Command::new(program::running_version()?)
             .arg0(own_name)
-            .args([ARGUMENT, &group.to_string(), &milliseconds(deadline).to_string()])
+            .args([
+                ARGUMENT,
+                &group.to_string(),
+                &milliseconds(deadline).to_string(),
+            ])
             .arg(adoption.adopter.to_string())
             .args(adoption.bystanders.iter().map(i32::to_string))
             // A signal that stops the group of `lock` must not stop the watchdog.
@@ -63,7 +67,11 @@ impl Watchdog {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        Ok(Watchdog { process, connection, sent_deadline: deadline })
+        Ok(Watchdog {
+            process,
+            connection,
+            sent_deadline: deadline,
+        })
     }
 
     pub fn id(&self) -> i32 {
@@ -76,7 +84,11 @@ impl Watchdog {
         if deadline == self.sent_deadline {
             return;
         }
-        if self.connection.write_all(&milliseconds(deadline).to_be_bytes()).is_ok() {
+        if self
+            .connection
+            .write_all(&milliseconds(deadline).to_be_bytes())
+            .is_ok()
+        {
             self.sent_deadline = deadline;
         }
     }
@@ -96,8 +108,13 @@ pub fn main() -> ExitCode {
     };
     let bystanders = (5..usize::MAX).map_while(argument).collect();
     // After an upgrade, an earlier `lock` may start this watchdog without these arguments.
-    let adoption = argument(4).map(|adopter| Adoption { adopter, bystanders });
-    let Ok(runtime) = runtime() else { return ExitCode::FAILURE };
+    let adoption = argument(4).map(|adopter| Adoption {
+        adopter,
+        bystanders,
+    });
+    let Ok(runtime) = runtime() else {
+        return ExitCode::FAILURE;
+    };
     match runtime.block_on(watch(group, Duration::from_millis(deadline_ms), adoption)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,

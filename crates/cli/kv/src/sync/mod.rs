@@ -35,14 +35,23 @@ directory or file; do not quote it.
         Flag::text("command", "A shell command to run after a change."),
         Flag::text("file", "The file that the template writes."),
         Flag::text("folder", "The directory that gets one file for each key."),
-        Flag::text("interval", "The minimum time between two updates; 200ms by default."),
+        Flag::text(
+            "interval",
+            "The minimum time between two updates; 200ms by default.",
+        ),
         Flag::text(
             "mode",
             "The mode of the files. Without it, files keep theirs; new ones get 0644.",
         ),
         Flag::bool("once", "Update once, and exit."),
-        Flag::text("owner", "The owner of the files: user, user:group or :group."),
-        Flag::text("pid-file", "The file with the id of the process for -signal."),
+        Flag::text(
+            "owner",
+            "The owner of the files: user, user:group or :group.",
+        ),
+        Flag::text(
+            "pid-file",
+            "The file with the id of the process for -signal.",
+        ),
         Flag::text("prefix", "The prefix of the keys."),
         Flag::text("signal", "The signal to send after a change, such as HUP."),
         Flag::text("template", "The template file."),
@@ -66,7 +75,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             loop {
                 reporter.set(has_report.then(|| block.status().clone()));
                 let is_news = block.update().await;
-                let SyncStatus { name, prefix, hash, error, .. } = block.status();
+                let SyncStatus {
+                    name,
+                    prefix,
+                    hash,
+                    error,
+                    ..
+                } = block.status();
                 match error.as_str() {
                     _ if !is_news => {}
                     "" if *hash == tribune_file_sync::hash(&Files::new()) => {
@@ -95,7 +110,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn settings(flags: &Parsed) -> Result<SyncSettings, Failure> {
     let mut block = Map::new();
     for Flag { name, .. } in COMMAND.flags.iter().filter(|flag| flag.name != "once") {
-        let Some(text) = flags.text(name) else { continue };
+        let Some(text) = flags.text(name) else {
+            continue;
+        };
         let value = match *name {
             // A path may have any character, so the shell gets it as a variable.
             "check" | "command" => {

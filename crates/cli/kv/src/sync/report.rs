@@ -49,7 +49,11 @@ impl Reporter {
                 let _ = timeout(REPEAT_INTERVAL, changes.changed()).await;
             }
         }));
-        Reporter { client: client.clone(), statuses, task }
+        Reporter {
+            client: client.clone(),
+            statuses,
+            task,
+        }
     }
 
     pub fn set(&self, statuses: impl IntoIterator<Item = SyncStatus>) {
@@ -59,8 +63,10 @@ impl Reporter {
     /// Removes the statuses. After a failure they stay until the leader has seen them.
     pub async fn end(self, has_failed: bool) {
         self.task.abort();
-        let (statuses, ttl) =
-            (self.statuses.borrow().clone(), if has_failed { "5s" } else { "0s" });
+        let (statuses, ttl) = (
+            self.statuses.borrow().clone(),
+            if has_failed { "5s" } else { "0s" },
+        );
         let _ = timeout(REPEAT_INTERVAL, send(&self.client, &statuses, ttl)).await;
     }
 }
@@ -71,7 +77,9 @@ async fn send(client: &Client, statuses: &[SyncStatus], ttl: &str) -> Option<Err
     for status in statuses {
         let path = ("/v1/agent/sync", "");
         let sent = raw::send_with(client, "PUT", path, &[("ttl", ttl)], &json!(status)).await;
-        refusal = refusal.or(sent.err().filter(|error| matches!(error.status(), Some(403 | 429))));
+        refusal = refusal.or(sent
+            .err()
+            .filter(|error| matches!(error.status(), Some(403 | 429))));
     }
     refusal
 }

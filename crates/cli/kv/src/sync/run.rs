@@ -37,12 +37,27 @@ exit code.
     $ {program} run -prefix=app/ -- ./server -port=8080
 ",
     flags: &[
-        Flag::list("allow", "Take this variable from a key, even if it is PATH or LD_*."),
-        Flag::text("interval", "The minimum time between two restarts; 1s by default."),
+        Flag::list(
+            "allow",
+            "Take this variable from a key, even if it is PATH or LD_*.",
+        ),
+        Flag::text(
+            "interval",
+            "The minimum time between two restarts; 1s by default.",
+        ),
         Flag::bool("once", "Keep the first values: never restart."),
-        Flag::list("prefix", "The prefix of the keys. If repeated, the last one wins."),
-        Flag::text("signal", "Send this signal on a change, such as HUP, and do not restart."),
-        Flag::text("timeout", "The time from SIGTERM to SIGKILL at a restart; 30s by default."),
+        Flag::list(
+            "prefix",
+            "The prefix of the keys. If repeated, the last one wins.",
+        ),
+        Flag::text(
+            "signal",
+            "Send this signal on a change, such as HUP, and do not restart.",
+        ),
+        Flag::text(
+            "timeout",
+            "The time from SIGTERM to SIGKILL at a restart; 30s by default.",
+        ),
     ],
     word_rule: WordRule::Program,
     run: Run::Flags(run),
@@ -63,11 +78,18 @@ enum RunError {
     #[error("{0}")]
     Refused(String),
     #[error("cannot start {program}: {}", io_text(error))]
-    Start { program: String, error: std::io::Error },
+    Start {
+        program: String,
+        error: std::io::Error,
+    },
     #[error("{0:?} contains a NUL byte, or is larger than 128 KiB")]
     InvalidValue(String),
     #[error("{other:?} and {key:?} both map to the variable {name}")]
-    SameVariable { other: String, key: String, name: String },
+    SameVariable {
+        other: String,
+        key: String,
+        name: String,
+    },
     #[error("the variables exceed {} MiB", ENVIRONMENT_BYTES_MAX as f64 / f64::from(1 << 20))]
     TooLarge,
 }
@@ -91,7 +113,11 @@ struct Runner<'a> {
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    if flags.list("prefix").iter().any(|prefix| prefix.trim().is_empty()) {
+    if flags
+        .list("prefix")
+        .iter()
+        .any(|prefix| prefix.trim().is_empty())
+    {
         return Err(Failure::with_usage(super::EMPTY_PREFIX));
     }
     let prefixes = Vec::from_iter(flags.list("prefix").iter().map(|it| folder_prefix(it)));
@@ -100,13 +126,25 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let signal = flags.text("signal").map(signal_named).transpose();
     let signal = signal.map_err(|why| Failure::with_usage(why.to_string()))?;
-    let interval = flags.duration("interval")?.unwrap_or(Duration::from_secs(1));
-    let stop_time = flags.duration("timeout")?.unwrap_or(Duration::from_secs(30));
-    let (client, name) = (console.client(flags)?, format!("{program} ({})", std::process::id()));
-    let status =
-        |it: &String| SyncStatus { name: name.clone(), prefix: it.clone(), ..Default::default() };
-    let (statuses, inputs) =
-        (prefixes.iter().map(status).collect(), Inputs::new(fetch(&client), prefixes));
+    let interval = flags
+        .duration("interval")?
+        .unwrap_or(Duration::from_secs(1));
+    let stop_time = flags
+        .duration("timeout")?
+        .unwrap_or(Duration::from_secs(30));
+    let (client, name) = (
+        console.client(flags)?,
+        format!("{program} ({})", std::process::id()),
+    );
+    let status = |it: &String| SyncStatus {
+        name: name.clone(),
+        prefix: it.clone(),
+        ..Default::default()
+    };
+    let (statuses, inputs) = (
+        prefixes.iter().map(status).collect(),
+        Inputs::new(fetch(&client), prefixes),
+    );
     let (program, variables) = (None, Files::new());
     let mut runner = Runner {
         flags,
@@ -134,7 +172,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 impl Runner<'_> {
     fn reported(&self) -> Vec<SyncStatus> {
-        if self.flags.bool("once") { Vec::new() } else { self.statuses.clone() }
+        if self.flags.bool("once") {
+            Vec::new()
+        } else {
+            self.statuses.clone()
+        }
     }
 
     /// Returns the end of the command, and whether the program has failed by itself.
@@ -151,7 +193,13 @@ impl Runner<'_> {
         let (mut next_at, mut is_ending) = (Instant::now(), false);
         loop {
             reporter.set(self.reported());
-            let Runner { inputs, program, flags, is_on_trial, .. } = &mut *self;
+            let Runner {
+                inputs,
+                program,
+                flags,
+                is_on_trial,
+                ..
+            } = &mut *self;
             let follows = !is_ending && (program.is_none() || !flags.bool("once"));
             let has_program = program.is_some();
             let changed = async {
@@ -216,7 +264,9 @@ impl Runner<'_> {
         if !self.inputs.is_complete() {
             return Ok(true);
         }
-        let Some(held) = self.unless_lost(console) else { return Ok(true) };
+        let Some(held) = self.unless_lost(console) else {
+            return Ok(true);
+        };
         let variables = match self.wanted(console) {
             Ok(variables) => variables,
             Err(why) if self.program.is_none() => return Err(why),
@@ -238,8 +288,10 @@ impl Runner<'_> {
                 }
                 self.is_on_trial = true;
                 let started = start(&self.flags.words, &variables);
-                let failed =
-                    |error| RunError::Start { program: self.flags.words[0].clone(), error };
+                let failed = |error| RunError::Start {
+                    program: self.flags.words[0].clone(),
+                    error,
+                };
                 self.program = Some(started.map_err(failed)?);
             }
         }
@@ -271,7 +323,11 @@ impl Runner<'_> {
     fn confirm(&mut self) {
         self.is_on_trial = false;
         for status in &mut self.statuses {
-            status.applied = self.inputs.keys.get(&status.prefix).map(|keys| keys.version.clone());
+            status.applied = self
+                .inputs
+                .keys
+                .get(&status.prefix)
+                .map(|keys| keys.version.clone());
             (status.hash, status.failed, status.error) =
                 (hash(&self.variables), None, String::new());
         }
@@ -279,7 +335,11 @@ impl Runner<'_> {
 
     fn fail(&mut self, why: &str, has_ended: bool) {
         for status in &mut self.statuses {
-            status.failed = self.inputs.keys.get(&status.prefix).map(|keys| keys.version.clone());
+            status.failed = self
+                .inputs
+                .keys
+                .get(&status.prefix)
+                .map(|keys| keys.version.clone());
             status.error = shortened(why);
             status.applied.take_if(|_| has_ended);
         }
@@ -289,7 +349,13 @@ impl Runner<'_> {
         let mut variables = Files::new();
         for SyncStatus { prefix, .. } in &self.statuses {
             let mut keys = BTreeMap::new();
-            for (rest, value) in self.inputs.keys.get(prefix).iter().flat_map(|keys| &keys.values) {
+            for (rest, value) in self
+                .inputs
+                .keys
+                .get(prefix)
+                .iter()
+                .flat_map(|keys| &keys.values)
+            {
                 let (name, key) = (variable_name(rest), format!("{prefix}{rest}"));
                 let loads_code = name == "PATH" || is_linker_variable(&name);
                 if loads_code && !self.flags.list("allow").contains(&name) {
@@ -306,7 +372,10 @@ impl Runner<'_> {
         if variables.is_empty() && self.program.is_none() {
             console.error("No key maps to a variable: check -prefix");
         }
-        let bytes: usize = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let bytes: usize = variables
+            .iter()
+            .map(|(name, value)| name.len() + value.len())
+            .sum();
         match bytes > ENVIRONMENT_BYTES_MAX {
             true => Err(RunError::TooLarge),
             false => Ok(variables),
@@ -315,7 +384,9 @@ impl Runner<'_> {
 
     /// Ends the program, and all that it has started.
     async fn stop(&mut self) {
-        let Some((mut child, processes)) = self.program.take() else { return };
+        let Some((mut child, processes)) = self.program.take() else {
+            return;
+        };
         processes.send(Signal::TERM);
         let ended = async {
             let _ = child.wait().await;
@@ -331,26 +402,39 @@ impl Runner<'_> {
 
 /// Until there is a program to pass signals on to, only those that end the command matter.
 async fn next_signal(signals: &mut Signals, has_program: bool) -> Signal {
-    if has_program { signals.next_any().await } else { signals.next().await }
+    if has_program {
+        signals.next_any().await
+    } else {
+        signals.next().await
+    }
 }
 
 /// Files may begin with a byte-order mark and end with a line end. A variable should not.
 fn without_file_marks(value: &[u8]) -> &[u8] {
     let text = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
-    text.strip_suffix(b"\r\n").or(text.strip_suffix(b"\n")).unwrap_or(text)
+    text.strip_suffix(b"\r\n")
+        .or(text.strip_suffix(b"\n"))
+        .unwrap_or(text)
 }
 
 fn variable_name(key: &str) -> String {
-    let sign =
-        |sign: char| if sign.is_ascii_alphanumeric() { sign.to_ascii_uppercase() } else { '_' };
+    let sign = |sign: char| {
+        if sign.is_ascii_alphanumeric() {
+            sign.to_ascii_uppercase()
+        } else {
+            '_'
+        }
+    };
     key.chars().map(sign).collect()
 }
 
 fn start(words: &[String], variables: &Files) -> io::Result<(Child, Processes)> {
     let mut command = tokio::process::Command::new(&words[0]);
-    command
-        .args(&words[1..])
-        .envs(variables.iter().map(|(name, it)| (name, OsStr::from_bytes(it))));
+    command.args(&words[1..]).envs(
+        variables
+            .iter()
+            .map(|(name, it)| (name, OsStr::from_bytes(it))),
+    );
     Processes::spawn(&mut command, io::stdin().is_terminal())
 }
 

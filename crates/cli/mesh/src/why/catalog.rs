@@ -36,8 +36,11 @@ pub(super) struct Catalog {
 
 impl Catalog {
     pub fn read(agent: Agent, datacenter: Option<&str>) -> Result<Catalog, Stop> {
-        let mut catalog =
-            Catalog { agent, entries: EntryTables::default(), datacenter: String::new() };
+        let mut catalog = Catalog {
+            agent,
+            entries: EntryTables::default(),
+            datacenter: String::new(),
+        };
         catalog.datacenter = match datacenter {
             Some(name) => name.to_lowercase(),
             // The agent's own comes first.
@@ -64,8 +67,10 @@ impl Catalog {
         name: &str,
         params: Params<'_>,
     ) -> Result<T, Stop> {
-        let found =
-            self.agent.find::<Option<T>>(route, name, params).map_err(unknown(route, name))?;
+        let found = self
+            .agent
+            .find::<Option<T>>(route, name, params)
+            .map_err(unknown(route, name))?;
         Ok(found.flatten().unwrap_or_default())
     }
 
@@ -123,14 +128,19 @@ impl Catalog {
         let (noted, others): (Vec<_>, Vec<_>) = proxies.iter().partition(has_note);
         noted.into_iter().chain(others).take(PROBES_MAX).flat_map(
             |CheckServiceNode { node, service, .. }| {
-                let params = [("service-id", &*service.id), ("datacenter", &node.datacenter)];
+                let params = [
+                    ("service-id", &*service.id),
+                    ("datacenter", &node.datacenter),
+                ];
                 let rows = self.agent.get::<Vec<XdsClient>>(
                     "/v1/node/load-balancers/",
                     &node.node,
                     &params,
                 );
                 let name = format!("{} on {}", service.id, node.node);
-                rows.unwrap_or_default().into_iter().map(move |row| (name.clone(), row))
+                rows.unwrap_or_default()
+                    .into_iter()
+                    .map(move |row| (name.clone(), row))
             },
         )
     }
@@ -160,21 +170,44 @@ pub(super) fn failing_check(
 /// The worst check of an instance, in words.
 pub(super) fn fault(instance: &CheckServiceNode) -> String {
     // A sidecar's alias check fails too during maintenance, but lacks the reason.
-    if let Some(check) = instance.checks.iter().find(|check| is_maintenance(&check.check_id)) {
+    if let Some(check) = instance
+        .checks
+        .iter()
+        .find(|check| is_maintenance(&check.check_id))
+    {
         let reason = first_line(&check.notes);
-        return format!("the instance on {} is in maintenance{reason}", instance.node.node);
+        return format!(
+            "the instance on {} is in maintenance{reason}",
+            instance.node.node
+        );
     }
     let check = failing_check(instance, false).or(failing_check(instance, true));
-    let HealthCheck { name, status, output, .. } = check.cloned().unwrap_or_default();
+    let HealthCheck {
+        name,
+        status,
+        output,
+        ..
+    } = check.cloned().unwrap_or_default();
     let output = first_line(&output);
-    format!("the check {name:?} on {} is {status}{output}", instance.node.node)
+    format!(
+        "the check {name:?} on {} is {status}{output}",
+        instance.node.node
+    )
 }
 
 /// The start of a check's text, to append to a message. It is empty if the check has no text.
 fn first_line(text: &str) -> String {
     // An alias check ends in a colon if the check that it follows has no output.
-    let line = text.lines().next().unwrap_or_default().trim_end_matches([':', ' ']);
-    if line.is_empty() { String::new() } else { format!(": {line:.200}") }
+    let line = text
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches([':', ' ']);
+    if line.is_empty() {
+        String::new()
+    } else {
+        format!(": {line:.200}")
+    }
 }
 
 #[cfg(test)]
@@ -191,13 +224,19 @@ mod tests {
             output: "Aliased check failing: ".to_owned(),
             ..HealthCheck::default()
         });
-        assert_eq!(fault(&sidecar), "the check \"alias\" on n1 is critical: Aliased check failing");
+        assert_eq!(
+            fault(&sidecar),
+            "the check \"alias\" on n1 is critical: Aliased check failing"
+        );
         sidecar.checks.push(HealthCheck {
             check_id: "_service_maintenance:api".to_owned(),
             status: "critical".to_owned(),
             notes: "new version".to_owned(),
             ..HealthCheck::default()
         });
-        assert_eq!(fault(&sidecar), "the instance on n1 is in maintenance: new version");
+        assert_eq!(
+            fault(&sidecar),
+            "the instance on n1 is in maintenance: new version"
+        );
     }
 }

@@ -39,9 +39,16 @@ impl Choice<'_> {
     /// Says how many proxies get the traffic, and why.
     fn summary(&self) -> String {
         let count = self.callee.healthy.len();
-        let state = if self.is_drained { "drained, as a last resort," } else { "healthy" };
+        let state = if self.is_drained {
+            "drained, as a last resort,"
+        } else {
+            "healthy"
+        };
         let how = if self.is_first { "" } else { " by failover" };
-        format!("{count} {state} for {}{how}", target_name(self.callee.target))
+        format!(
+            "{count} {state} for {}{how}",
+            target_name(self.callee.target)
+        )
     }
 }
 
@@ -74,7 +81,10 @@ pub(super) fn find<'a>(
         notes.extend(missing_sni(&catalog.entries, &callee));
         callees.push(callee);
     }
-    Ok(Passed { result: callees, detail: [vec![counts.join(", ")], notes].concat().join("; ") })
+    Ok(Passed {
+        result: callees,
+        detail: [vec![counts.join(", ")], notes].concat().join("; "),
+    })
 }
 
 /// Follows the order of [`FailoverRank`], as the agents of the callers do.
@@ -95,7 +105,10 @@ fn choose<'a>(
         match state_of(catalog, target) {
             TargetState::Ready(healthy) => return Ok(choice(healthy)),
             TargetState::Drained(healthy) => {
-                drained.get_or_insert(Choice { is_drained: true, ..choice(healthy) });
+                drained.get_or_insert(Choice {
+                    is_drained: true,
+                    ..choice(healthy)
+                });
             }
             TargetState::Unconfirmed(why) => {
                 unconfirmed.get_or_insert(target);
@@ -117,7 +130,10 @@ fn choose<'a>(
             faults.join("; ")
         ))));
     }
-    if failover.first().is_some_and(|target| target.source.name != destination) {
+    if failover
+        .first()
+        .is_some_and(|target| target.source.name != destination)
+    {
         faults.push(format!(
             "a service-router, service-splitter or service-resolver of {destination} sends its \
              calls there"
@@ -147,7 +163,9 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     service_health::join_instances(&mut proxies, &behind_sidecars);
     let usable = service_health::usable(&proxies, source.only_passing);
     if usable.is_empty() {
-        return Ok(TargetState::Failing(why_no_sidecar(catalog, target, &proxies)));
+        return Ok(TargetState::Failing(why_no_sidecar(
+            catalog, target, &proxies,
+        )));
     }
     let mut behind_gateways = Vec::new();
     if proxies.iter().any(service_health::is_gateway) {
@@ -157,11 +175,15 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     if !healthy.iter().all(service_health::is_last_resort) {
         healthy.retain(|endpoint| !service_health::is_last_resort(endpoint));
     }
-    Ok(match FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing) {
-        FailoverRank::Normal => TargetState::Ready(healthy),
-        FailoverRank::Drained | FailoverRank::Unconfirmed => TargetState::Drained(healthy),
-        FailoverRank::Failing => TargetState::Failing(why_no_instance(target, &behind_gateways)),
-    })
+    Ok(
+        match FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing) {
+            FailoverRank::Normal => TargetState::Ready(healthy),
+            FailoverRank::Drained | FailoverRank::Unconfirmed => TargetState::Drained(healthy),
+            FailoverRank::Failing => {
+                TargetState::Failing(why_no_instance(target, &behind_gateways))
+            }
+        },
+    )
 }
 
 fn read_rows(
@@ -170,7 +192,10 @@ fn read_rows(
     target: &Target,
     filter: &str,
 ) -> Result<Vec<CheckServiceNode>, RequestError> {
-    let params = [("datacenter", target.source.datacenter.as_str()), ("filter", filter)];
+    let params = [
+        ("datacenter", target.source.datacenter.as_str()),
+        ("filter", filter),
+    ];
     catalog.agent.get(route, &target.source.name, &params)
 }
 
@@ -179,12 +204,18 @@ fn why_no_instance(target: &Target, behind_gateways: &[CheckServiceNode]) -> Str
         Some(instance) => fault(instance),
         None => "no instance is registered, or your token may not read it".to_owned(),
     };
-    format!("{} has no healthy instance behind its terminating gateway: {why}", target_name(target))
+    format!(
+        "{} has no healthy instance behind its terminating gateway: {why}",
+        target_name(target)
+    )
 }
 
 /// Returns a warning for each gateway that may accept any certificate from the service's CA.
 fn missing_sni(stored: &EntryTables, callee: &Callee<'_>) -> BTreeSet<String> {
-    let gateways = callee.healthy.iter().filter(|row| service_health::is_gateway(row));
+    let gateways = callee
+        .healthy
+        .iter()
+        .filter(|row| service_health::is_gateway(row));
     let entries =
         gateways.filter_map(|gateway| stored.find::<TerminatingGateway>(&gateway.service.service));
     entries
@@ -212,7 +243,9 @@ fn has_failing_calls(catalog: &Catalog, target: &Target) -> bool {
     traffic.pairs.iter().any(|pair| {
         pair.failure.is_some()
             && pair.destination.eq_ignore_ascii_case(&target.source.name)
-            && pair.datacenter.eq_ignore_ascii_case(&target.source.datacenter)
+            && pair
+                .datacenter
+                .eq_ignore_ascii_case(&target.source.datacenter)
     })
 }
 
@@ -224,46 +257,62 @@ pub(super) fn verify(
     callers: &[CheckServiceNode],
     callees: &[Callee<'_>],
 ) -> Result<Passed<Arc<Identity>>, Stop> {
-    let CaRoots { trust_domain, roots, .. } = catalog.get("/v1/connect/ca/roots", "", &[])?;
+    let CaRoots {
+        trust_domain,
+        roots,
+        ..
+    } = catalog.get("/v1/connect/ca/roots", "", &[])?;
     let pem: String = roots.into_iter().map(|root| root.root_cert).collect();
     let verifier = Arc::new(Identity::trusting(&trust_domain, &pem));
     let of_source = callers.iter().take(PROBES_MAX).map(|proxy| (proxy, None));
     let of_targets = callees.iter().flat_map(|Callee { target, healthy }| {
-        healthy.iter().take(PROBES_MAX).map(|proxy| (proxy, Some(*target)))
+        healthy
+            .iter()
+            .take(PROBES_MAX)
+            .map(|proxy| (proxy, Some(*target)))
     });
     let (mut valid, mut unreachable) = (0, 0);
     for (proxy, target) in of_source.chain(of_targets) {
         let address = address_of(proxy);
         let expected = target.map_or(source, |target| &target.source.name);
-        let server_name =
-            format!("{}{trust_domain}", target.map_or("", |target| &target.server_name));
-        let why = match catalog.agent.runtime.block_on(verifier.probe(
-            &address,
-            expected,
-            &server_name,
-        )) {
-            Probe::Valid => {
-                valid += 1;
-                continue;
-            }
-            Probe::Unreachable => {
-                unreachable += 1;
-                continue;
-            }
-            // Envoy does that if its application does not listen, which a caller need not.
-            Probe::Closed if target.is_none() => continue,
-            Probe::Closed => {
-                "it closes the connection, as Envoy does if its application is down".to_owned()
-            }
-            Probe::Invalid(why) => why.to_string(),
-        };
-        return Err(Stop::Broken(format!("{} at {address}: {why}", proxy.service.id)));
+        let server_name = format!(
+            "{}{trust_domain}",
+            target.map_or("", |target| &target.server_name)
+        );
+        let why =
+            match catalog
+                .agent
+                .runtime
+                .block_on(verifier.probe(&address, expected, &server_name))
+            {
+                Probe::Valid => {
+                    valid += 1;
+                    continue;
+                }
+                Probe::Unreachable => {
+                    unreachable += 1;
+                    continue;
+                }
+                // Envoy does that if its application does not listen, which a caller need not.
+                Probe::Closed if target.is_none() => continue,
+                Probe::Closed => {
+                    "it closes the connection, as Envoy does if its application is down".to_owned()
+                }
+                Probe::Invalid(why) => why.to_string(),
+            };
+        return Err(Stop::Broken(format!(
+            "{} at {address}: {why}",
+            proxy.service.id
+        )));
     }
     let detail = match unreachable {
         0 => format!("{valid} verified"),
         _ => format!("{valid} verified; {unreachable} not checked: this machine cannot reach them"),
     };
-    Ok(Passed { result: verifier, detail })
+    Ok(Passed {
+        result: verifier,
+        detail,
+    })
 }
 
 /// Asks the sidecars whether they can reach their applications, which may have no check. Returns
@@ -291,12 +340,20 @@ pub(super) fn dead_application(
 }
 
 fn address_of(CheckServiceNode { node, service, .. }: &CheckServiceNode) -> String {
-    let host = if service.address.is_empty() { &node.address } else { &service.address };
+    let host = if service.address.is_empty() {
+        &node.address
+    } else {
+        &service.address
+    };
     host_and_port(host, service.port)
 }
 
 pub(super) fn target_name(Target { source, subset, .. }: &Target) -> String {
-    let subset = if subset.is_empty() { String::new() } else { format!(" ({subset})") };
+    let subset = if subset.is_empty() {
+        String::new()
+    } else {
+        format!(" ({subset})")
+    };
     format!("{}{subset} in {}", source.name, source.datacenter)
 }
 
@@ -327,10 +384,25 @@ mod tests {
             (true, false, "2 healthy for db in dc1"),
             (false, false, "2 healthy for db in dc1 by failover"),
             (true, true, "2 drained, as a last resort, for db in dc1"),
-            (false, true, "2 drained, as a last resort, for db in dc1 by failover"),
+            (
+                false,
+                true,
+                "2 drained, as a last resort, for db in dc1 by failover",
+            ),
         ] {
-            let callee = Callee { target: &target, healthy: vec![CheckServiceNode::default(); 2] };
-            assert_eq!(Choice { callee, is_first, is_drained }.summary(), expected);
+            let callee = Callee {
+                target: &target,
+                healthy: vec![CheckServiceNode::default(); 2],
+            };
+            assert_eq!(
+                Choice {
+                    callee,
+                    is_first,
+                    is_drained
+                }
+                .summary(),
+                expected
+            );
         }
     }
 
@@ -344,7 +416,13 @@ mod tests {
         let mut stored = EntryTables::default();
         stored.put(Entry::decode(&sent).unwrap().to_row());
         let notes = |service: &str, healthy: Vec<CheckServiceNode>| {
-            missing_sni(&stored, &Callee { target: &target(service), healthy })
+            missing_sni(
+                &stored,
+                &Callee {
+                    target: &target(service),
+                    healthy,
+                },
+            )
         };
         let gateway = proxy(kind::TERMINATING, "egress");
 

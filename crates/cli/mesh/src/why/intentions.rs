@@ -20,10 +20,15 @@ pub(super) fn decide(
     source: &str,
     callees: &[Callee<'_>],
 ) -> Result<Passed<()>, Stop> {
-    let notes = callees.iter().map(|callee| decide_one(catalog, source, callee));
+    let notes = callees
+        .iter()
+        .map(|callee| decide_one(catalog, source, callee));
     let mut notes = notes.collect::<Result<Vec<_>, _>>()?;
     notes.dedup();
-    Ok(Passed { result: (), detail: notes.join(", ") })
+    Ok(Passed {
+        result: (),
+        detail: notes.join(", "),
+    })
 }
 
 fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<String, Stop> {
@@ -36,7 +41,13 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
         "",
         &[place, ("source", source), ("destination", service)],
     )?;
-    let found = Intention::find(&entries, Call { source, destination: service });
+    let found = Intention::find(
+        &entries,
+        Call {
+            source,
+            destination: service,
+        },
+    );
     let note = match &found {
         Some(intention) => intention.shown().label(),
         None => {
@@ -45,7 +56,9 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
         }
     };
     if found.as_ref().is_some_and(|intention| intention.needs_jwt) {
-        return Err(Stop::Broken(format!("{note} needs a JWT, which Tribune cannot verify")));
+        return Err(Stop::Broken(format!(
+            "{note} needs a JWT, which Tribune cannot verify"
+        )));
     }
     let verdict = found.map_or(Verdict::of(allowed), |intention| intention.verdict());
     if verdict == Verdict::Deny {
@@ -54,12 +67,24 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
         )));
     }
     let wildcard = [service.to_owned()];
-    let inputs =
-        PlanInputs { entries: &entries, allows_by_default: allowed, ..catalog.inputs(&wildcard) };
+    let inputs = PlanInputs {
+        entries: &entries,
+        allows_by_default: allowed,
+        ..catalog.inputs(&wildcard)
+    };
     for instance in &callee.healthy {
         // A native service decides by itself.
-        let Ok(proxy) = Registration::try_from(instance.service.clone()) else { continue };
-        if let Some(why) = refusal(&proxy, inputs, Call { source, destination: service }) {
+        let Ok(proxy) = Registration::try_from(instance.service.clone()) else {
+            continue;
+        };
+        if let Some(why) = refusal(
+            &proxy,
+            inputs,
+            Call {
+                source,
+                destination: service,
+            },
+        ) {
             return Err(Stop::Broken(format!(
                 "{note}, but {} on {} {why}",
                 proxy.id, instance.node.node
@@ -78,10 +103,16 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
 /// Why the plan of a proxy lets nothing of a caller through, whom the intentions allow.
 fn refusal(proxy: &Registration, inputs: PlanInputs<'_>, call: Call<'_>) -> Option<String> {
     let plan = plan::build(proxy, inputs);
-    let inbound = plan.listeners.iter().filter(|listener| listener.role == Role::Inbound);
+    let inbound = plan
+        .listeners
+        .iter()
+        .filter(|listener| listener.role == Role::Inbound);
     let mut sites = inbound.flat_map(|listener| &listener.sites);
-    let Some(Site { intentions, protocol, .. }) =
-        sites.find(|site| site.service.eq_ignore_ascii_case(call.destination))
+    let Some(Site {
+        intentions,
+        protocol,
+        ..
+    }) = sites.find(|site| site.service.eq_ignore_ascii_case(call.destination))
     else {
         // Your token may be unable to read the entry of a gateway.
         return (proxy.service == call.destination)
@@ -91,7 +122,9 @@ fn refusal(proxy: &Registration, inputs: PlanInputs<'_>, call: Call<'_>) -> Opti
     if decision.allows_connection(protocol.is_http()) {
         None
     } else if decision.reads_requests() {
-        Some(format!("has the protocol {protocol}, so it sees no request and denies all"))
+        Some(format!(
+            "has the protocol {protocol}, so it sees no request and denies all"
+        ))
     } else {
         Some(format!("denies all: {}", decision.name))
     }
@@ -111,13 +144,17 @@ fn with_intentions(
     for name in [service, WILDCARD] {
         let entry = match catalog.agent.find::<Opaque>(ROUTE, name, &[place]) {
             Ok(Some(Opaque(json))) => {
-                Entry::decode_as(kind::INTENTIONS, &json).map_err(unknown(ROUTE, name))?.0
+                Entry::decode_as(kind::INTENTIONS, &json)
+                    .map_err(unknown(ROUTE, name))?
+                    .0
             }
             Ok(None) => continue,
             // A token for one service sees the intentions for all only as matches.
             Err(error) if error.status() == Some(403) => {
-                let all =
-                    matches.values().flatten().filter(|Lenient(own)| own.destination_name == name);
+                let all = matches
+                    .values()
+                    .flatten()
+                    .filter(|Lenient(own)| own.destination_name == name);
                 let sources = all.map(|Lenient(own)| own.clone().into_source()).collect();
                 Entry::from(ServiceIntentions::new(name, sources)).with_defaults()
             }

@@ -75,8 +75,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let agent = Agent::new(console, flags)?;
     let mut report = Report::default();
-    let walked = Catalog::read(agent, flags.given("datacenter"))
-        .and_then(|catalog| walk(&catalog, Call { source, destination }, &mut report));
+    let walked = Catalog::read(agent, flags.given("datacenter")).and_then(|catalog| {
+        walk(
+            &catalog,
+            Call {
+                source,
+                destination,
+            },
+            &mut report,
+        )
+    });
     let verdict = match walked {
         Ok(()) if !report.broken.is_empty() => {
             format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
@@ -87,12 +95,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let row = |step: &Step| {
         let status = if step.is_ok { "ok" } else { "FAILED" };
-        vec![format!("{}:", step.name), status.to_owned(), step.detail.clone()]
+        vec![
+            format!("{}:", step.name),
+            status.to_owned(),
+            step.detail.clone(),
+        ]
     };
     let verdict = tribune_api::visible::line(&verdict);
-    let text = format!("{}\n{verdict}\n", table(&Vec::from_iter(report.steps.iter().map(row))));
+    let text = format!(
+        "{}\n{verdict}\n",
+        table(&Vec::from_iter(report.steps.iter().map(row)))
+    );
     show(console, as_json, &serde_json::json!(report), |_| text);
-    if report.broken.is_empty() { Ok(()) } else { Err(Failure::code(2)) }
+    if report.broken.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::code(2))
+    }
 }
 
 fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), Stop> {
@@ -130,10 +149,18 @@ fn walk_destination(
     way: &Way,
     report: &mut Report,
 ) -> Result<(), Stop> {
-    let callees = report.add("sidecars", destination::find(catalog, call.destination, way))?;
-    let verifier =
-        report.add("certificate", destination::verify(catalog, call.source, callers, &callees))?;
-    report.add("intention", intentions::decide(catalog, call.source, &callees))?;
+    let callees = report.add(
+        "sidecars",
+        destination::find(catalog, call.destination, way),
+    )?;
+    let verifier = report.add(
+        "certificate",
+        destination::verify(catalog, call.source, callers, &callees),
+    )?;
+    report.add(
+        "intention",
+        intentions::decide(catalog, call.source, &callees),
+    )?;
     // Not every proxy can tell, so this step is shown only if it fails.
     match destination::dead_application(catalog, &verifier, &callees) {
         Some(why) => report.add("application", Err(Stop::Broken(why))),
@@ -147,12 +174,20 @@ impl Report {
             self.fail(name, why);
         }
         let Passed { result, detail } = outcome?;
-        self.steps.push(Step { name, is_ok: true, detail });
+        self.steps.push(Step {
+            name,
+            is_ok: true,
+            detail,
+        });
         Ok(result)
     }
 
     fn fail(&mut self, name: &'static str, why: &str) {
-        self.steps.push(Step { name, is_ok: false, detail: why.to_owned() });
+        self.steps.push(Step {
+            name,
+            is_ok: false,
+            detail: why.to_owned(),
+        });
         self.broken = name;
     }
 }

@@ -28,7 +28,10 @@ pub(super) fn find(catalog: &Catalog, call: Call<'_>) -> Result<Option<Passed<Ca
     let all: Vec<CheckServiceNode> = catalog.get("/v1/health/connect/", call.source, &[])?;
     if all.iter().any(|instance| instance.service.connect.native) {
         native(catalog, call).map(Some)
-    } else if all.iter().any(|instance| ProxyKind::Sidecar.to_string() == instance.service.kind) {
+    } else if all
+        .iter()
+        .any(|instance| ProxyKind::Sidecar.to_string() == instance.service.kind)
+    {
         with_sidecars(catalog, call, all).map(Some)
     } else if catalog.entries.get(kind::INGRESS, call.source).is_some() {
         ingress(catalog, call).map(Some)
@@ -39,26 +42,48 @@ pub(super) fn find(catalog: &Catalog, call: Call<'_>) -> Result<Option<Passed<Ca
 
 /// The way of a load balancer with `mesh_service`, which ignores routers, splitters and resolvers.
 pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<Way, Stop> {
-    let inputs = PlanInputs { entries: &EntryTables::default(), ..catalog.inputs(&[]) };
+    let inputs = PlanInputs {
+        entries: &EntryTables::default(),
+        ..catalog.inputs(&[])
+    };
     way_of_sidecar(inputs, &imagined_sidecar(call), "", call.destination)
 }
 
 /// Such a service is taken to do what a sidecar would.
 fn native(catalog: &Catalog, call: Call<'_>) -> Result<Passed<Caller>, Stop> {
-    let way = way_of_sidecar(catalog.inputs(&[]), &imagined_sidecar(call), "", call.destination)?;
+    let way = way_of_sidecar(
+        catalog.inputs(&[]),
+        &imagined_sidecar(call),
+        "",
+        call.destination,
+    )?;
     let detail = format!("{} joins the mesh without a sidecar", call.source);
-    Ok(Passed { result: Caller { proxies: Vec::new(), way }, detail })
+    Ok(Passed {
+        result: Caller {
+            proxies: Vec::new(),
+            way,
+        },
+        detail,
+    })
 }
 
 fn imagined_sidecar(call: Call<'_>) -> NodeService {
     let destination_name = call.destination.to_owned();
-    let upstream = Upstream { destination_name, local_bind_port: 1, ..Upstream::default() };
+    let upstream = Upstream {
+        destination_name,
+        local_bind_port: 1,
+        ..Upstream::default()
+    };
     let proxy = ConnectProxy {
         destination_service_name: call.source.to_owned(),
         upstreams: Some(vec![upstream]),
         ..ConnectProxy::default()
     };
-    NodeService { kind: ProxyKind::Sidecar.to_string(), proxy, ..NodeService::default() }
+    NodeService {
+        kind: ProxyKind::Sidecar.to_string(),
+        proxy,
+        ..NodeService::default()
+    }
 }
 
 fn with_sidecars(
@@ -66,7 +91,10 @@ fn with_sidecars(
     call: Call<'_>,
     mut all: Vec<CheckServiceNode>,
 ) -> Result<Passed<Caller>, Stop> {
-    let Call { source, destination } = call;
+    let Call {
+        source,
+        destination,
+    } = call;
     all.retain(|instance| ProxyKind::Sidecar.to_string() == instance.service.kind);
     let mut way = None;
     let mut seen = BTreeSet::new();
@@ -75,7 +103,12 @@ fn with_sidecars(
         // upstreams do not implement `Ord`.
         let upstreams_as_json = serde_json::to_string(&service.proxy.upstreams).unwrap_or_default();
         if seen.insert(upstreams_as_json) {
-            way = Some(way_of_sidecar(catalog.inputs(&[]), service, &node.node, destination)?);
+            way = Some(way_of_sidecar(
+                catalog.inputs(&[]),
+                service,
+                &node.node,
+                destination,
+            )?);
         }
     }
     let way = way.ok_or_else(|| Stop::Broken(no_sidecar(source, source)))?;
@@ -86,9 +119,10 @@ fn with_sidecars(
     let (proxies, stopped): (Vec<_>, Vec<_>) = all.into_iter().partition(is_running);
     if let (None, Some(first)) = (proxies.first(), stopped.first()) {
         let why = catalog.rejection(&stopped);
-        return Err(Stop::Broken(
-            why.unwrap_or(format!("no sidecar of {source} is running: {}", fault(first))),
-        ));
+        return Err(Stop::Broken(why.unwrap_or(format!(
+            "no sidecar of {source} is running: {}",
+            fault(first)
+        ))));
     }
     let mut notes = vec![format!(
         "{source} reaches {destination} at its local port {}{}",
@@ -96,7 +130,10 @@ fn with_sidecars(
         through(&way)
     )];
     notes.append(&mut catalog.check_configuration(&proxies, destination)?);
-    Ok(Passed { result: Caller { proxies, way }, detail: notes.join("; ") })
+    Ok(Passed {
+        result: Caller { proxies, way },
+        detail: notes.join("; "),
+    })
 }
 
 fn way_of_sidecar(
@@ -129,11 +166,16 @@ fn way_of_sidecar(
 
 fn ingress(
     catalog: &Catalog,
-    Call { source, destination }: Call<'_>,
+    Call {
+        source,
+        destination,
+    }: Call<'_>,
 ) -> Result<Passed<Caller>, Stop> {
     let links: Vec<GatewayService> = catalog.get("/v1/catalog/gateway-services/", source, &[])?;
-    let wildcard =
-        links.into_iter().filter(|link| link.from_wildcard).map(|link| link.service.name);
+    let wildcard = links
+        .into_iter()
+        .filter(|link| link.from_wildcard)
+        .map(|link| link.service.name);
     let wildcard = Vec::from_iter(BTreeSet::from_iter(wildcard));
     let mut running: Vec<CheckServiceNode> =
         catalog.get("/v1/health/service/", source, &[("passing", "true")])?;
@@ -143,7 +185,9 @@ fn ingress(
         service: source.to_owned(),
         ..NodeService::default()
     };
-    let gateway = running.first().map_or_else(unregistered, |instance| instance.service.clone());
+    let gateway = running
+        .first()
+        .map_or_else(unregistered, |instance| instance.service.clone());
     let registration =
         Registration::try_from(gateway).map_err(|why| Stop::Broken(why.to_string()))?;
     let plan = plan::build(&registration, catalog.inputs(&wildcard));
@@ -165,11 +209,20 @@ fn ingress(
         through(&way)
     )];
     notes.append(&mut catalog.check_configuration(&running, destination)?);
-    Ok(Passed { result: Caller { proxies: Vec::new(), way }, detail: notes.join("; ") })
+    Ok(Passed {
+        result: Caller {
+            proxies: Vec::new(),
+            way,
+        },
+        detail: notes.join("; "),
+    })
 }
 
 fn through(way: &Way) -> String {
-    way.through.as_ref().map(|service| format!(", by way of {service}")).unwrap_or_default()
+    way.through
+        .as_ref()
+        .map(|service| format!(", by way of {service}"))
+        .unwrap_or_default()
 }
 
 impl Caller {
@@ -182,8 +235,9 @@ impl Caller {
             let why = format!("{name} is a query: see /v1/query/{name}/execute?connect=true");
             return Err(Stop::Unknown(Failure::text(why)));
         }
-        let names: SortedSet<_> =
-            targets().map(|target| (&target.server_name, target_name(target))).collect();
+        let names: SortedSet<_> = targets()
+            .map(|target| (&target.server_name, target_name(target)))
+            .collect();
         let names = Vec::from_iter(names.into_iter().map(|(_, name)| name));
         if self.way.choices.iter().any(Vec::is_empty) {
             return Err(Stop::Broken(

@@ -73,7 +73,11 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
         return Step::Halt(Halt::JoinedEarly);
     }
     if is_serving {
-        return if facts.is_rehearsed { Step::Pause } else { Step::Rehearse };
+        return if facts.is_rehearsed {
+            Step::Pause
+        } else {
+            Step::Rehearse
+        };
     }
     if progress == Progress::Prepared {
         return Step::Halt(Halt::NotServing);
@@ -83,7 +87,11 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     if facts.is_apart && !has_data {
         return Step::Copy;
     }
-    if facts.mode == Mode::Withdrawn { Step::Join } else { Step::Withdraw }
+    if facts.mode == Mode::Withdrawn {
+        Step::Join
+    } else {
+        Step::Withdraw
+    }
 }
 
 /// False once the gap has ended. A later run cannot tell how long it was.
@@ -150,7 +158,12 @@ mod tests {
         ] {
             let [is_apart, is_rehearsed, is_copy_intact] =
                 ['a', 'r', 'i'].map(|letter| letters.contains(letter));
-            let facts = Facts { mode, is_apart, is_rehearsed, is_copy_intact };
+            let facts = Facts {
+                mode,
+                is_apart,
+                is_rehearsed,
+                is_copy_intact,
+            };
             assert_eq!(next(facts, progress), step, "{facts:?} {progress:?}");
         }
     }
@@ -162,8 +175,15 @@ mod tests {
             (false, Progress::Copied, false),
             (true, Progress::Joined, false),
         ] {
-            let facts = Facts { is_apart, ..Facts::default() };
-            assert_eq!(is_before_join(facts, progress), expected, "{facts:?} {progress:?}");
+            let facts = Facts {
+                is_apart,
+                ..Facts::default()
+            };
+            assert_eq!(
+                is_before_join(facts, progress),
+                expected,
+                "{facts:?} {progress:?}"
+            );
         }
     }
 
@@ -179,7 +199,11 @@ mod tests {
             (Mode::Withdrawn, Contact::Joined, Progress::Undoing, false),
             (Mode::Withdrawn, Contact::Apart, Progress::Joined, false),
         ] {
-            assert_eq!(can_undo(mode, contact, progress), expected, "{contact:?} {progress:?}");
+            assert_eq!(
+                can_undo(mode, contact, progress),
+                expected,
+                "{contact:?} {progress:?}"
+            );
         }
     }
 
@@ -193,8 +217,16 @@ mod tests {
             (Mode::Withdrawn, false, Progress::Copied, true),
             (Mode::Serving, true, Progress::Copied, true),
         ] {
-            let report = ModeReport { mode, has_leader, ..ModeReport::default() };
-            assert_eq!(can_believe(&report, progress), expected, "{report:?} {progress:?}");
+            let report = ModeReport {
+                mode,
+                has_leader,
+                ..ModeReport::default()
+            };
+            assert_eq!(
+                can_believe(&report, progress),
+                expected,
+                "{report:?} {progress:?}"
+            );
         }
     }
 
@@ -227,7 +259,11 @@ mod tests {
                 Step::Halt(halt) => unreachable!("{halt}: {self:?}"),
             }
             if is_killed {
-                *facts = Facts { mode: facts.mode, is_apart: facts.is_apart, ..Facts::default() };
+                *facts = Facts {
+                    mode: facts.mode,
+                    is_apart: facts.is_apart,
+                    ..Facts::default()
+                };
             }
         }
 

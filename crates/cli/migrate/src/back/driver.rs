@@ -87,7 +87,15 @@ pub(super) async fn run(
     {
         console.error(&warning);
     }
-    let version = check(&directory, &mut journal, &tribune, &consul, &report, time_max).await;
+    let version = check(
+        &directory,
+        &mut journal,
+        &tribune,
+        &consul,
+        &report,
+        time_max,
+    )
+    .await;
     let version = version.map_err(|failure| match report.mode {
         Mode::Serving => failure,
         Mode::Standby | Mode::Withdrawn => incomplete(failure, journal.progress),
@@ -169,7 +177,9 @@ pub(super) async fn conclude(
     }
     let port = journal.gossip_port;
     console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
-    console.line(&format!("Add Consul's servers to each agent's retry_join, as ADDRESS:{port}."));
+    console.line(&format!(
+        "Add Consul's servers to each agent's retry_join, as ADDRESS:{port}."
+    ));
     Ok(())
 }
 
@@ -193,8 +203,11 @@ fn incomplete(failure: Failure, progress: Progress) -> Failure {
     if text.contains("-undo") {
         return Failure::multiline(format!("{text}.\nThe way back is not complete"));
     }
-    let undo =
-        if progress == Progress::Joined { "" } else { ", or add -undo to stay with Tribune" };
+    let undo = if progress == Progress::Joined {
+        ""
+    } else {
+        ", or add -undo to stay with Tribune"
+    };
     Failure::multiline(format!(
         "{text}.\nThe way back is not complete. Run this command again to continue it{undo}"
     ))
@@ -261,7 +274,9 @@ impl Driver {
     }
 
     async fn is_copy_intact(&self) -> Result<bool, Failure> {
-        let Some(wanted) = self.copied else { return Ok(false) };
+        let Some(wanted) = self.copied else {
+            return Ok(false);
+        };
         let count = |path| consul::count(&self.consul, path, false);
         let found = tokio::try_join!(count(NODES_PATH), count(SESSIONS_PATH));
         let (nodes, sessions) = found.map_err(failed("Cannot read Consul's nodes and sessions"))?;
@@ -276,12 +291,21 @@ impl Driver {
         console.line("Rehearsing the restore into Consul");
         self.forget_marker()?;
         self.restore(converted).await?;
-        fresh::await_ready(&self.consul, &self.directory, &mut self.journal, self.time_max).await?;
+        fresh::await_ready(
+            &self.consul,
+            &self.directory,
+            &mut self.journal,
+            self.time_max,
+        )
+        .await?;
         marker::rehearse(&self.consul, &self.journal.id).await?;
         reach::rehearse_join(&self.consul, self.journal.gossip_port).await?;
         self.adopt_pool_keys().await?;
         if let Some(rest) = NEW_PORT_DELAY.checked_sub(since(self.journal.stopped_ms)) {
-            console.line(&format!("Waiting {} until agents accept the new port", seconds(rest)));
+            console.line(&format!(
+                "Waiting {} until agents accept the new port",
+                seconds(rest)
+            ));
             sleep(rest).await;
         }
         self.is_rehearsed = true;
@@ -291,7 +315,9 @@ impl Driver {
     async fn copy(&mut self, console: &mut Console) -> Result<(), Failure> {
         self.copies += 1;
         if self.copies > COPIES_MAX {
-            return Err(Failure::text("Consul lacks nodes or sessions after each restore"));
+            return Err(Failure::text(
+                "Consul lacks nodes or sessions after each restore",
+            ));
         }
         if !self.is_rehearsed {
             // The servers may have been wiped since an earlier process gave them the keys.
@@ -333,23 +359,34 @@ impl Driver {
 
     async fn restore(&self, converted: Converted) -> Result<(), Failure> {
         let archive = Bytes::from(converted.archive);
-        let restore = async || self.consul.snapshot().restore(Cursor::new(archive.clone())).await;
+        let restore = async || {
+            self.consul
+                .snapshot()
+                .restore(Cursor::new(archive.clone()))
+                .await
+        };
         let restored = despite_election(ELECTION_PAUSE, restore).await;
-        restored.map(drop).map_err(failed("Cannot restore into Consul"))
+        restored
+            .map(drop)
+            .map_err(failed("Cannot restore into Consul"))
     }
 
     /// Every agent must answer for this, so it comes before the gap if it can. From here on, only
     /// their port keeps Consul's servers apart.
     async fn adopt_pool_keys(&self) -> Result<(), Failure> {
-        let Some(temporary) = &self.journal.temporary_key else { return Ok(()) };
+        let Some(temporary) = &self.journal.temporary_key else {
+            return Ok(());
+        };
         if !consul::gossip_keys(&self.consul).await?.contains(temporary) {
             return Ok(());
         }
         let mut keys = consul::gossip_keys(&self.tribune.client).await?;
         keys.retain(|key| key != temporary);
         self.change_keys(KeyChange::Install, &keys).await?;
-        self.change_keys(KeyChange::Use, keys.get(..1).unwrap_or_default()).await?;
-        self.change_keys(KeyChange::Remove, std::slice::from_ref(temporary)).await
+        self.change_keys(KeyChange::Use, keys.get(..1).unwrap_or_default())
+            .await?;
+        self.change_keys(KeyChange::Remove, std::slice::from_ref(temporary))
+            .await
     }
 
     async fn change_keys(&self, change: KeyChange, keys: &[String]) -> Result<(), Failure> {
@@ -396,11 +433,21 @@ impl Driver {
             self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         }
         self.remove_tribune_peers().await?;
-        let (servers, port) = (reach::raft_servers(&self.consul).await?, self.journal.gossip_port);
+        let (servers, port) = (
+            reach::raft_servers(&self.consul).await?,
+            self.journal.gossip_port,
+        );
         self.list_servers(&servers).await?;
         console.line("Checking that agents reach Consul's servers");
         let (consul, observer) = (&self.consul, &self.tribune.client);
-        JoinedServers { consul, observer, servers: &servers, port }.verify(console).await?;
+        JoinedServers {
+            consul,
+            observer,
+            servers: &servers,
+            port,
+        }
+        .verify(console)
+        .await?;
         self.journal.is_verified = true;
         self.directory.store(JOURNAL, &self.journal)?;
         conclude(console, &self.directory, &self.journal, &self.consul).await
@@ -429,20 +476,33 @@ impl Driver {
                 node: name,
                 address: address.ip(),
                 skip_node_update: true,
-                service: ServerService { service: SERVER_SERVICE, port: address.port() },
+                service: ServerService {
+                    service: SERVER_SERVICE,
+                    port: address.port(),
+                },
             };
             let body = serde_json::to_vec(&registration).map_err(failed(cannot))?;
-            self.consul.put("/v1/catalog/register", body).await.map_err(failed(cannot))?;
+            self.consul
+                .put("/v1/catalog/register", body)
+                .await
+                .map_err(failed(cannot))?;
         }
         let ours = self.tribune.report().await?.tribune_agents;
         let path = format!("/v1/catalog/service/{SERVER_SERVICE}");
         let instances: Vec<ServerInstance> = consul::read(&self.consul, &path).await?;
-        for ServerInstance { node } in
-            instances.into_iter().filter(|listed| ours.contains(&listed.node))
+        for ServerInstance { node } in instances
+            .into_iter()
+            .filter(|listed| ours.contains(&listed.node))
         {
-            let service = ServerDeregistration { node, service_id: SERVER_SERVICE };
+            let service = ServerDeregistration {
+                node,
+                service_id: SERVER_SERVICE,
+            };
             let body = serde_json::to_vec(&service).map_err(failed(cannot))?;
-            self.consul.put("/v1/catalog/deregister", body).await.map_err(failed(cannot))?;
+            self.consul
+                .put("/v1/catalog/deregister", body)
+                .await
+                .map_err(failed(cannot))?;
         }
         Ok(())
     }

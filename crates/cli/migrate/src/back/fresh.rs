@@ -45,17 +45,25 @@ pub(super) async fn find(
 ) -> Result<Servers, Failure> {
     let old = crate::run::old_servers(directory)?;
     let members = consul::members(consul).await.unwrap_or_default();
-    let new = members.iter().filter(|member| member.is_server() && member.port == gossip_port);
+    let new = members
+        .iter()
+        .filter(|member| member.is_server() && member.port == gossip_port);
     let new = new.filter_map(|member| Some((member.name.clone(), member.raft_address()?)));
     let new: Servers = new.collect_map();
     let is_vacant = |address: SocketAddr| {
         !servers::is_tribune(report, address) && !new.values().any(|other| *other == address)
     };
-    let mut found = old.into_iter().filter(|(_, address)| is_vacant(*address)).collect_map();
+    let mut found = old
+        .into_iter()
+        .filter(|(_, address)| is_vacant(*address))
+        .collect_map();
     found.extend(new);
     let probed = servers::probe(&found, &[]).await;
     let is_running = |name: &String| probed.get(name) == Some(&Liveness::Running);
-    Ok(found.into_iter().filter(|(name, _)| is_running(name)).collect_map())
+    Ok(found
+        .into_iter()
+        .filter(|(name, _)| is_running(name))
+        .collect_map())
 }
 
 /// For a run that continues in the gap, where the wait for a healthy cluster is an outage.
@@ -97,14 +105,19 @@ pub(super) async fn await_ready(
         };
         if began.elapsed() > time_max {
             let address = consul::address(consul);
-            return Err(Failure::text(format!("Consul at {address} is not ready: {error}")));
+            return Err(Failure::text(format!(
+                "Consul at {address} is not ready: {error}"
+            )));
         }
         sleep(10 * POLL_INTERVAL).await;
     }
 }
 
 async fn needs_token(consul: &Client) -> bool {
-    consul.get("/v1/acl/policies").await.is_err_and(|error| error.status() == Some(403))
+    consul
+        .get("/v1/acl/policies")
+        .await
+        .is_err_and(|error| error.status() == Some(403))
 }
 
 /// Returns why the cluster may not be ready yet.
@@ -120,11 +133,16 @@ async fn add_token(
     }
     const PATH: &str = "/v1/acl/bootstrap";
     let Some(own) = raw::config(consul).token.clone() else {
-        return Err(Failure::text("Consul has access control: give a management token"));
+        return Err(Failure::text(
+            "Consul has access control: give a management token",
+        ));
     };
     let anonymous = consul::changed(consul, |config| config.token = None)
         .map_err(failed("Cannot connect to Consul"))?;
-    let first = anonymous.put(PATH, "").await.and_then(|body| consul::decode::<First>(PATH, &body));
+    let first = anonymous
+        .put(PATH, "")
+        .await
+        .and_then(|body| consul::decode::<First>(PATH, &body));
     match first {
         Ok(first) => {
             journal.bootstrap_token = Some(first.secret);
@@ -148,7 +166,10 @@ async fn add_token(
     let accessor = uuid::Uuid::new_v4().to_string();
     let token = serde_json::to_vec(&NewToken::management(&accessor, own.secret()));
     let first = Token::new(journal.bootstrap_token.clone().unwrap_or_default());
-    let added = consul.put("/v1/acl/token", token.map_err(failed(cannot))?).token(first).await;
+    let added = consul
+        .put("/v1/acl/token", token.map_err(failed(cannot))?)
+        .token(first)
+        .await;
     added.map_err(failed(cannot))?;
     // The restore removes it, so it must not be tried afterwards.
     journal.bootstrap_token = None;
@@ -165,12 +186,19 @@ pub(super) async fn adopt(
     journal: &mut Journal,
 ) -> Result<ConsulVersion, Failure> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
-    let are_known = raft.servers.iter().any(|server| journal.server_ids.contains(&server.id));
+    let are_known = raft
+        .servers
+        .iter()
+        .any(|server| journal.server_ids.contains(&server.id));
     if journal.progress.may_be_in_pool()
         && !(are_known && have_data(consul, report, journal).await?)
     {
         let is_apart = is_apart(consul, report).await.unwrap_or(false);
-        let contact = if is_apart { Contact::Apart } else { Contact::Joined };
+        let contact = if is_apart {
+            Contact::Apart
+        } else {
+            Contact::Joined
+        };
         let needs_force = !decision::can_undo(report.mode, contact, journal.progress);
         let undo = if needs_force { "-undo -force" } else { "-undo" };
         return Err(Failure::text(format!(
@@ -184,10 +212,14 @@ pub(super) async fn adopt(
         let info: AgentInfo = consul::read(consul, "/v1/agent/self").await?;
         let (theirs, ours) = (&info.config.datacenter, &tribune.config.datacenter);
         if theirs != ours {
-            return Err(Failure::text(format!("Consul's datacenter is {theirs}, not {ours}")));
+            return Err(Failure::text(format!(
+                "Consul's datacenter is {theirs}, not {ours}"
+            )));
         }
         if tribune.debug_config.acls_enabled && !info.debug_config.acls_enabled {
-            return Err(Failure::text("Tribune has access control, but Consul's servers do not"));
+            return Err(Failure::text(
+                "Tribune has access control, but Consul's servers do not",
+            ));
         }
         let port = journal.gossip_port;
         let members = consul::members(consul).await?;
@@ -210,14 +242,20 @@ pub(super) async fn adopt(
         }
         claim(consul, &raft, &journal.id).await?;
     }
-    journal.server_ids = raft.servers.iter().map(|server| server.id.clone()).collect();
+    journal.server_ids = raft
+        .servers
+        .iter()
+        .map(|server| server.id.clone())
+        .collect();
     let servers = raft.servers.iter();
     journal.servers.extend(
         servers.filter_map(|server| Some((server.node.clone(), server.address.parse().ok()?))),
     );
     let members = consul::members(consul).await?;
     let versions = members.iter().filter(|member| member.is_server());
-    let oldest = versions.filter_map(|member| member.version().parse().ok()).min();
+    let oldest = versions
+        .filter_map(|member| member.version().parse().ok())
+        .min();
     oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later"))
 }
 
@@ -236,7 +274,12 @@ async fn have_data(
 /// Only the server of `-http-addr` is checked: the HTTP API of the others need not be reachable.
 fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result<(), Failure> {
     let hosts = Vec::from_iter(members.iter().map(|member| member.addr.as_str()));
-    let entries = server.debug_config.retry_join.as_deref().unwrap_or_default().iter();
+    let entries = server
+        .debug_config
+        .retry_join
+        .as_deref()
+        .unwrap_or_default()
+        .iter();
     let outside = Vec::from_iter(entries.filter(|entry| may_reach_pool(entry, &hosts, port)));
     if outside.is_empty() {
         return Ok(());
@@ -251,7 +294,9 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
 
 /// For an entry without a port, Consul 1.8.7 uses its own, which no agent of the pool has.
 fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
-    let Some((host, port)) = entry.rsplit_once(':') else { return false };
+    let Some((host, port)) = entry.rsplit_once(':') else {
+        return false;
+    };
     let has_other_port = port.parse::<u16>().is_ok_and(|port| port != own_port);
     let is_bare_address = entry.parse::<IpAddr>().is_ok();
     has_other_port && !is_bare_address && !own_hosts.contains(&host.trim_matches(['[', ']']))
@@ -268,12 +313,20 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
     let mut found = Vec::from_iter(
         others.filter(|name| raft.servers.iter().all(|server| server.node != *name)),
     );
-    match consul.get("/v1/kv/").option("keys", "").option("separator", "/").await {
+    match consul
+        .get("/v1/kv/")
+        .option("keys", "")
+        .option("separator", "/")
+        .await
+    {
         Err(error) if error.status() == Some(404) => {}
         answer => {
             let keys = answer.and_then(|body| consul::decode::<Vec<String>>("/v1/kv/", &body));
             let keys = keys.map_err(failed("Cannot list Consul's keys"))?;
-            found.extend(keys.into_iter().filter(|key| format!("/v1/kv/{key}") != CLAIM_PATH));
+            found.extend(
+                keys.into_iter()
+                    .filter(|key| format!("/v1/kv/{key}") != CLAIM_PATH),
+            );
         }
     }
     if !found.is_empty() {
@@ -284,10 +337,20 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
         )));
     }
     let cannot = "Cannot write to Consul";
-    consul.put(CLAIM_PATH, id.to_owned()).option("cas", 0).await.map_err(failed(cannot))?;
-    let owner = consul.get(CLAIM_PATH).option("raw", "").await.map_err(failed(cannot))?;
+    consul
+        .put(CLAIM_PATH, id.to_owned())
+        .option("cas", 0)
+        .await
+        .map_err(failed(cannot))?;
+    let owner = consul
+        .get(CLAIM_PATH)
+        .option("raw", "")
+        .await
+        .map_err(failed(cannot))?;
     if owner != id.as_bytes() {
-        return Err(Failure::text("Another `migrate back` is using these servers of Consul"));
+        return Err(Failure::text(
+            "Another `migrate back` is using these servers of Consul",
+        ));
     }
     Ok(())
 }
@@ -302,7 +365,13 @@ mod tests {
         for entry in ["10.0.0.9:8301", "[fd00::9]:8301", "consul.example:8301"] {
             assert!(may_reach(entry), "{entry}");
         }
-        for entry in ["10.0.0.9", "fd00::9", "10.0.0.9:8311", "10.0.0.1:8301", "[fd00::1]:8301"] {
+        for entry in [
+            "10.0.0.9",
+            "fd00::9",
+            "10.0.0.9:8311",
+            "10.0.0.1:8301",
+            "[fd00::1]:8301",
+        ] {
             assert!(!may_reach(entry), "{entry}");
         }
     }

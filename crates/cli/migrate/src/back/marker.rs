@@ -38,11 +38,18 @@ struct StoredQuery {
 /// The next restore removes it.
 pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Failure> {
     let cannot = "Cannot create a prepared query that marks Consul's servers";
-    let service = QueriedService { service: SERVER_SERVICE };
-    let query = serde_json::to_value(NewQuery { name: name(journal_id), service });
+    let service = QueriedService {
+        service: SERVER_SERVICE,
+    };
+    let query = serde_json::to_value(NewQuery {
+        name: name(journal_id),
+        service,
+    });
     let query = query.map_err(failed(cannot))?;
     let created = raw::send(consul, "POST", PATH, "", &query).await;
-    created.map(drop).map_err(consul::failed_without(cannot, PERMISSION))
+    created
+        .map(drop)
+        .map_err(consul::failed_without(cannot, PERMISSION))
 }
 
 /// Uses another name, since servers with the data of a rehearsal must never have the marker.
@@ -58,9 +65,17 @@ pub(super) async fn exists(consul: &Client, journal_id: &str) -> Result<bool, Fa
 
 /// False if there was none.
 pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<bool, Failure> {
-    let Some(query) = find(consul, journal_id).await? else { return Ok(false) };
-    let removed = consul.delete(&format!("{PATH}/{}", query.id)).timeout(ANSWER_TIME_MAX).await;
-    removed.map_err(failed(format!("Cannot delete the prepared query {}", query.name)))?;
+    let Some(query) = find(consul, journal_id).await? else {
+        return Ok(false);
+    };
+    let removed = consul
+        .delete(&format!("{PATH}/{}", query.id))
+        .timeout(ANSWER_TIME_MAX)
+        .await;
+    removed.map_err(failed(format!(
+        "Cannot delete the prepared query {}",
+        query.name
+    )))?;
     Ok(true)
 }
 
@@ -69,7 +84,10 @@ async fn find(consul: &Client, journal_id: &str) -> Result<Option<StoredQuery>, 
     let body = consul.get(PATH).consistent().timeout(ANSWER_TIME_MAX).await;
     let queries = body.and_then(|body| consul::decode::<Option<Vec<StoredQuery>>>(PATH, &body));
     let queries = queries.map_err(failed("Cannot list Consul's prepared queries"))?;
-    Ok(queries.unwrap_or_default().into_iter().find(|query| query.name == name(journal_id)))
+    Ok(queries
+        .unwrap_or_default()
+        .into_iter()
+        .find(|query| query.name == name(journal_id)))
 }
 
 pub(super) fn name(journal_id: &str) -> String {

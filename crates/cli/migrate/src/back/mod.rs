@@ -74,7 +74,10 @@ If it is interrupted, run it again to continue, or add -undo.
         servers::STOPPED_FLAG,
         TIMEOUT_FLAG,
         target::FLAG,
-        Flag::bool("undo", "Give up an unfinished way back: stop Consul's servers, and serve."),
+        Flag::bool(
+            "undo",
+            "Give up an unfinished way back: stop Consul's servers, and serve.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
@@ -123,7 +126,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let directory = Directory::open(flags)?;
     let journal = directory.load::<Journal>(JOURNAL)?;
     runtime()?.block_on(async {
-        let progress = journal.as_ref().map(|journal| journal.progress).unwrap_or_default();
+        let progress = journal
+            .as_ref()
+            .map(|journal| journal.progress)
+            .unwrap_or_default();
         let report = report(&tribune, progress).await?;
         let has_returned =
             report.mode == Mode::Withdrawn && !servers::alive_in_pool(&report).is_empty();
@@ -141,12 +147,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             }
             Some(journal) => driver::run(console, flags, directory, journal, tribune, consul).await,
             None if has_returned && !flags.bool("undo") => {
-                consul::confirm_leader(&consul).await.map_err(failed(NO_CONSUL_LEADER))?;
+                consul::confirm_leader(&consul)
+                    .await
+                    .map_err(failed(NO_CONSUL_LEADER))?;
                 console.line("Consul's servers serve the datacenter. There is nothing to do.");
                 Ok(())
             }
             None if report.mode == Mode::Serving && flags.bool("undo") => {
-                tribune.believable_report(|report| report.has_leader).await?;
+                tribune
+                    .believable_report(|report| report.has_leader)
+                    .await?;
                 tribune.await_offer().await?;
                 console.line("Tribune's servers serve the datacenter. There is nothing to undo.");
                 Ok(())
@@ -176,7 +186,10 @@ fn not_serving(report: &ModeReport) -> String {
 
 /// In the gap of a way back, Consul may have only the older data of the rehearsal.
 pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> {
-    match directory.load::<Journal>(JOURNAL)?.map(|journal| journal.progress) {
+    match directory
+        .load::<Journal>(JOURNAL)?
+        .map(|journal| journal.progress)
+    {
         None | Some(Progress::Prepared | Progress::Joined) => Ok(()),
         Some(Progress::Pausing | Progress::Copied | Progress::Undoing) => Err(Failure::text(
             "A way back is under way. Continue it with `migrate back`, or give it up with \
@@ -200,7 +213,9 @@ pub(crate) async fn forget_if_joined(
 }
 
 async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
-    tribune.believable_report(|report| decision::can_believe(report, progress)).await
+    tribune
+        .believable_report(|report| decision::can_believe(report, progress))
+        .await
 }
 
 /// Tribune's client agents cannot use Consul's servers.
@@ -229,7 +244,9 @@ fn show_losses(console: &mut Console, losses: &[String]) {
     if !losses.is_empty() {
         console.line("Consul cannot store all of Tribune's data:");
     }
-    losses.iter().for_each(|loss| console.line(&format!("  - {loss}")));
+    losses
+        .iter()
+        .for_each(|loss| console.line(&format!("  - {loss}")));
 }
 
 async fn prepare(
@@ -253,31 +270,47 @@ async fn prepare(
     alive.retain(|_, liveness| *liveness != Liveness::Stopped);
     if !alive.is_empty() {
         let names = listed(alive.keys());
-        return Err(Failure::text(format!("Stop these Consul servers in the pool first: {names}")));
+        return Err(Failure::text(format!(
+            "Stop these Consul servers in the pool first: {names}"
+        )));
     }
     let id = uuid::Uuid::new_v4().simple().to_string();
-    let data_dir = match (flags.given("data-dir"), crate::run::old_data_dir(directory)?) {
+    let data_dir = match (
+        flags.given("data-dir"),
+        crate::run::old_data_dir(directory)?,
+    ) {
         (Some(path), _) => path.to_owned(),
         (None, Some(old)) => format!("{}/back-{id:.8}", old.trim_end_matches('/')),
         (None, None) => return Err(Failure::with_usage("-data-dir is missing")),
     };
     let members = consul::members(&tribune.client).await?;
-    let of_consul = members.iter().filter(|member| !report.tribune_agents.contains(&member.name));
-    let oldest = of_consul.filter_map(|member| member.version().parse().ok()).min();
+    let of_consul = members
+        .iter()
+        .filter(|member| !report.tribune_agents.contains(&member.name));
+    let oldest = of_consul
+        .filter_map(|member| member.version().parse().ok())
+        .min();
     let archive = tribune.snapshot().await?;
     let version = oldest.unwrap_or(ConsulVersion::NEWEST);
     let losses = tribune_archive::losses_for_consul(&mut &archive[..], version);
-    show_losses(console, &losses.map_err(failed("Cannot read Tribune's snapshot"))?);
+    show_losses(
+        console,
+        &losses.map_err(failed("Cannot read Tribune's snapshot"))?,
+    );
 
     let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
     let temporary_key = info.stats.is_gossip_encrypted().then(new_key);
     let old_addresses = crate::run::old_gossip_addresses(directory)?;
     let old_ports = old_addresses.iter().map(SocketAddr::port);
-    let used = old_ports.chain(members.iter().map(|member| member.port)).collect_set();
+    let used = old_ports
+        .chain(members.iter().map(|member| member.port))
+        .collect_set();
     let gossip_port = choose_port(flags.given("gossip-port"), &used)?;
     let settings = Settings {
         data_dir,
-        ports: Ports { serf_lan: gossip_port },
+        ports: Ports {
+            serf_lan: gossip_port,
+        },
         retry_join: old_addresses
             .iter()
             .map(|old| SocketAddr::new(old.ip(), gossip_port))
@@ -286,12 +319,21 @@ async fn prepare(
         encrypt: temporary_key.clone(),
     };
     // Otherwise agents keep trying to reach them.
-    let failed_servers = report.consul_servers.iter().map(|server| server.name.clone());
+    let failed_servers = report
+        .consul_servers
+        .iter()
+        .map(|server| server.name.clone());
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
     let last_stop =
         crate::run::last_stop_ms(directory)?.filter(|_| report.consul_servers.is_empty());
     let stopped_ms = last_stop.unwrap_or_else(wall_ms);
-    let journal = Journal { id, temporary_key, gossip_port, stopped_ms, ..Journal::default() };
+    let journal = Journal {
+        id,
+        temporary_key,
+        gossip_port,
+        stopped_ms,
+        ..Journal::default()
+    };
     directory.store(JOURNAL, &journal)?;
     directory.write(EXTRA_FILE, indented(&settings, "  ")?.as_bytes())?;
     show_next_steps(console, directory, &settings, &info);
@@ -322,12 +364,17 @@ fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure
         Some(text) => text.parse().ok().filter(is_new),
         None => {
             // `retry_join` may still name the ports of all earlier ways back.
-            let last = used.range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX).next_back();
+            let last = used
+                .range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX)
+                .next_back();
             (*last.unwrap_or(&GOSSIP_PORT_MIN)..=u16::MAX).find(is_new)
         }
     };
     port.ok_or_else(|| {
-        Failure::text(format!("-gossip-port must be a port other than {}", listed(used)))
+        Failure::text(format!(
+            "-gossip-port must be a port other than {}",
+            listed(used)
+        ))
     })
 }
 
@@ -376,7 +423,9 @@ async fn undo(
 ) -> Result<(), Failure> {
     // Without a leader, Tribune could not serve once Consul's servers have stopped.
     let must_lead = journal.progress != Progress::Prepared;
-    let report = tribune.believable_report(|report| report.has_leader || !must_lead).await?;
+    let report = tribune
+        .believable_report(|report| report.has_leader || !must_lead)
+        .await?;
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
@@ -403,11 +452,18 @@ async fn undo(
         journal.progress = Progress::Undoing;
     }
     if journal.server_ids.is_empty() {
-        journal.servers.extend(fresh::find(consul, directory, &report, journal.gossip_port).await?);
+        journal
+            .servers
+            .extend(fresh::find(consul, directory, &report, journal.gossip_port).await?);
     }
     // A server that had failed before they were found apart says nothing about them.
     let mut watched = journal.servers.clone();
-    watched.retain(|name, _| report.consul_servers.iter().all(|known| known.name != *name));
+    watched.retain(|name, _| {
+        report
+            .consul_servers
+            .iter()
+            .all(|known| known.name != *name)
+    });
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
     console.line(match journal.servers.is_empty() {
@@ -424,7 +480,11 @@ async fn undo(
                 .await?;
             // With the pool's key, any agent can draw them in until they have stopped.
             let report = self::report(tribune, journal.progress).await?;
-            check(&report, contact_in_pool(&report, &watched), journal.progress)?;
+            check(
+                &report,
+                contact_in_pool(&report, &watched),
+                journal.progress,
+            )?;
             let Some(names) = running else { return Ok(()) };
             if began.elapsed() > time_max {
                 let why = format!("The undo is not complete: {names} may still run");
@@ -436,7 +496,9 @@ async fn undo(
     let outcome = crate::interruptible(stopping).await;
     outcome.inspect_err(|_| stops.cancel())?;
     let stopped = journal.servers.keys().chain(flags.list("stopped"));
-    tribune.set(Mode::Serving, stopped.cloned().collect()).await?;
+    tribune
+        .set(Mode::Serving, stopped.cloned().collect())
+        .await?;
     directory.remove(JOURNAL)?;
     directory.remove(EXTRA_FILE)?;
     stops.finish(console).await;

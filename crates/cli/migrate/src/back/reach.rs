@@ -25,13 +25,17 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 pub(super) async fn raft_servers(consul: &Client) -> Result<Servers, Failure> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
     let servers = raft.servers.into_iter();
-    Ok(servers.filter_map(|server| Some((server.node, server.address.parse().ok()?))).collect_map())
+    Ok(servers
+        .filter_map(|server| Some((server.node, server.address.parse().ok()?)))
+        .collect_map())
 }
 
 /// Before the gap: only by TCP, and only from this machine.
 pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Failure> {
     let mut addresses = raft_servers(consul).await?;
-    addresses.values_mut().for_each(|address| address.set_port(port));
+    addresses
+        .values_mut()
+        .for_each(|address| address.set_port(port));
     let mut closed = servers::probe(&addresses, &[]).await;
     closed.retain(|_, liveness| *liveness != Liveness::Running);
     if closed.is_empty() {
@@ -49,13 +53,23 @@ pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Fa
 /// whether the token may join them to the pool.
 pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Failure> {
     let members = consul::members(consul).await?;
-    let mut new = members.iter().filter(|member| member.is_alive() && member.port == port);
-    let Some(address) = new.find_map(Member::gossip_address) else { return Ok(()) };
-    let joined = consul.put(&format!("/v1/agent/join/{address}"), "").timeout(JOIN_TIME_MAX).await;
+    let mut new = members
+        .iter()
+        .filter(|member| member.is_alive() && member.port == port);
+    let Some(address) = new.find_map(Member::gossip_address) else {
+        return Ok(());
+    };
+    let joined = consul
+        .put(&format!("/v1/agent/join/{address}"), "")
+        .timeout(JOIN_TIME_MAX)
+        .await;
     match joined {
         Err(error) if error.status() == Some(403) => {
             let cannot = "Cannot rehearse the join of Consul's servers";
-            Err(consul::failed_without(cannot, "agent:write for the server of -http-addr")(error))
+            Err(consul::failed_without(
+                cannot,
+                "agent:write for the server of -http-addr",
+            )(error))
         }
         _ => Ok(()),
     }
@@ -87,7 +101,10 @@ impl JoinedServers<'_> {
         if closed.is_empty() {
             return Ok(());
         }
-        Err(self.unreachable(&format!("Tribune's server cannot join {} by TCP", listed(closed))))
+        Err(self.unreachable(&format!(
+            "Tribune's server cannot join {} by TCP",
+            listed(closed)
+        )))
     }
 
     /// Agents remember that servers of these names have left, and may convince the new ones of it.
@@ -147,8 +164,11 @@ impl JoinedServers<'_> {
 }
 
 fn are_all_alive(servers: &Servers, members: &[Member]) -> bool {
-    let is_alive =
-        |name: &String| members.iter().any(|known| known.name == *name && known.is_alive());
+    let is_alive = |name: &String| {
+        members
+            .iter()
+            .any(|known| known.name == *name && known.is_alive())
+    };
     servers.keys().all(is_alive)
 }
 
@@ -166,11 +186,19 @@ mod tests {
         let servers = raft_servers(&client(consul)).await.unwrap();
         let (alive, failed) = (1, 4);
         for (pool, expected) in [
-            (vec![("s1", alive), ("s2", alive), ("removed", failed)], true),
-            (vec![("s1", alive), ("s2", failed), ("removed", alive)], false),
+            (
+                vec![("s1", alive), ("s2", alive), ("removed", failed)],
+                true,
+            ),
+            (
+                vec![("s1", alive), ("s2", failed), ("removed", alive)],
+                false,
+            ),
             (vec![("s1", alive)], false),
         ] {
-            let members = pool.iter().map(|(name, status)| json!({"Name": name, "Status": status}));
+            let members = pool
+                .iter()
+                .map(|(name, status)| json!({"Name": name, "Status": status}));
             let members: Vec<Member> =
                 tribune_cli_base::decode::answer(&members.collect()).unwrap();
             assert_eq!(are_all_alive(&servers, &members), expected, "{pool:?}");
@@ -185,9 +213,17 @@ mod tests {
         };
         let servers = Servers::from([("s1".to_owned(), ([127, 0, 0, 1], 8300).into())]);
         let (consul, observer) = (&listing(1), &listing(2));
-        let joined = JoinedServers { consul, observer, servers: &servers, port: 8311 };
+        let joined = JoinedServers {
+            consul,
+            observer,
+            servers: &servers,
+            port: 8311,
+        };
         let members = joined.await_alive().await.unwrap();
-        assert_eq!(Vec::from_iter(members.iter().map(|member| member.name.as_str())), ["s1"]);
+        assert_eq!(
+            Vec::from_iter(members.iter().map(|member| member.name.as_str())),
+            ["s1"]
+        );
     }
 
     #[tokio::test]
@@ -197,8 +233,14 @@ mod tests {
                 "/v1/agent/members": [{"Addr": "127.0.0.1", "Port": 8311, "Status": 1}],
                 "/v1/agent/join/127.0.0.1:8311": answer,
             })));
-            let error = rehearse_join(&consul, 8311).await.err().and_then(|failure| failure.text);
-            assert_eq!(error.map(|text| text.contains("agent:write")), is_refused.then_some(true));
+            let error = rehearse_join(&consul, 8311)
+                .await
+                .err()
+                .and_then(|failure| failure.text);
+            assert_eq!(
+                error.map(|text| text.contains("agent:write")),
+                is_refused.then_some(true)
+            );
         }
     }
 }

@@ -8,7 +8,9 @@ use super::old_config::OldConfig;
 
 /// What no server knows about its client agents.
 pub(super) fn of_clients(old: &OldConfig) -> Vec<Finding> {
-    let has_ca = old.rows().any(|(row, _)| row.key.starts_with("tls.") && row.key.contains(".ca_"));
+    let has_ca = old
+        .rows()
+        .any(|(row, _)| row.key.starts_with("tls.") && row.key.contains(".ca_"));
     let mut found = Vec::new();
     if has_ca {
         found.push(Finding::unchecked(
@@ -28,7 +30,10 @@ pub(super) fn of_clients(old: &OldConfig) -> Vec<Finding> {
 
 /// Tries the certificates in a written configuration file, as `validate` does.
 pub(super) fn of_server(path: &str) -> Option<Finding> {
-    let args = AgentArgs { config_paths: vec![path.to_owned()], ..AgentArgs::default() };
+    let args = AgentArgs {
+        config_paths: vec![path.to_owned()],
+        ..AgentArgs::default()
+    };
     // Other faults were reported when the file was written.
     let config = tribune_config::validate(&args, &Machine).ok()?.config;
     match try_certificates(&config) {

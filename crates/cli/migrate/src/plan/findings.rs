@@ -41,15 +41,24 @@ pub(crate) enum Severity {
 
 impl Finding {
     pub fn change(text: impl Into<String>) -> Finding {
-        Finding { severity: Severity::Change, text: text.into() }
+        Finding {
+            severity: Severity::Change,
+            text: text.into(),
+        }
     }
 
     pub fn unchecked(text: impl Into<String>) -> Finding {
-        Finding { severity: Severity::Unchecked, text: text.into() }
+        Finding {
+            severity: Severity::Unchecked,
+            text: text.into(),
+        }
     }
 
     pub fn note(text: impl Into<String>) -> Finding {
-        Finding { severity: Severity::Note, text: text.into() }
+        Finding {
+            severity: Severity::Note,
+            text: text.into(),
+        }
     }
 }
 
@@ -66,7 +75,12 @@ pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
             listed(others)
         )));
     }
-    let voters = survey.raft.servers.iter().filter(|server| server.voter).count();
+    let voters = survey
+        .raft
+        .servers
+        .iter()
+        .filter(|server| server.voter)
+        .count();
     if voters < 2 && survey.raft.servers.len() > voters {
         found.push(Finding::change(
             "Only a single server of Consul votes so far. Wait until `consul operator raft \
@@ -87,8 +101,14 @@ pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
         Ok(leader) => found.extend(of_shutdown(&leader.info)),
         Err(why) => found.push(Finding::change(format!("{why}."))),
     }
-    if survey.token.as_ref().is_some_and(|token| token.expiration_time.is_some()) {
-        found.push(Finding::change("Your token expires. Use one that does not."));
+    if survey
+        .token
+        .as_ref()
+        .is_some_and(|token| token.expiration_time.is_some())
+    {
+        found.push(Finding::change(
+            "Your token expires. Use one that does not.",
+        ));
     }
     found
 }
@@ -127,7 +147,10 @@ fn is_enterprise(version: &str) -> bool {
 fn of_versions(survey: &Survey) -> Vec<Finding> {
     let mut by_version = SortedMap::<&str, Vec<&str>>::new();
     for agent in survey.agents() {
-        by_version.entry(agent.version()).or_default().push(&agent.name);
+        by_version
+            .entry(agent.version())
+            .or_default()
+            .push(&agent.name);
     }
     let finding = |(version, names): (&str, Vec<&str>)| {
         let who = format!("Consul {version} runs on {}.", listed(names));
@@ -162,11 +185,16 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
 fn of_streaming(survey: &Survey) -> Vec<Finding> {
     const ADVICE: &str = "Tribune does not stream to Consul's agents, so their blocking and cached \
         health queries fail without use_streaming_backend = false.";
-    let (entry, setting) = (&survey.entry.config, survey.entry.debug_config.use_streaming_backend);
+    let (entry, setting) = (
+        &survey.entry.config,
+        survey.entry.debug_config.use_streaming_backend,
+    );
     let mut found = Vec::new();
     if !entry.server && setting == Some(true) {
         let name = &entry.node_name;
-        found.push(Finding::change(format!("{ADVICE} Set it on {name}, and restart that agent.")));
+        found.push(Finding::change(format!(
+            "{ADVICE} Set it on {name}, and restart that agent."
+        )));
     }
     let streaming = survey.clients().filter(|agent| {
         let is_known = agent.name == entry.node_name && setting.is_some();
@@ -174,7 +202,10 @@ fn of_streaming(survey: &Survey) -> Vec<Finding> {
     });
     let names = Vec::from_iter(streaming.map(|agent| &agent.name));
     if !names.is_empty() {
-        found.push(Finding::unchecked(format!("{ADVICE} Check it on {}.", listed(names))));
+        found.push(Finding::unchecked(format!(
+            "{ADVICE} Check it on {}.",
+            listed(names)
+        )));
     }
     found
 }
@@ -189,7 +220,11 @@ fn of_shutdown(server: &AgentInfo) -> Option<Finding> {
             "{name} has leave_on_terminate = true. {LEAVES} Turn it off on all servers."
         )));
     }
-    let signal = if server.debug_config.skip_leave_on_int { "" } else { " or send SIGINT" };
+    let signal = if server.debug_config.skip_leave_on_int {
+        ""
+    } else {
+        " or send SIGINT"
+    };
     Some(Finding::unchecked(format!(
         "{LEAVES} Check that your service manager does not run `consul leave`{signal}, and that \
          it does not restart a stopped server."
@@ -220,14 +255,21 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
              them on Tribune's servers after the move.",
         ));
     }
-    if old.get("ports.https").and_then(|port| port.as_i64()).is_some_and(|port| port > 0) {
+    if old
+        .get("ports.https")
+        .and_then(|port| port.as_i64())
+        .is_some_and(|port| port > 0)
+    {
         found.push(Finding::note(
             "The servers' certificate may lack the new addresses. For HTTPS, set \
              CONSUL_TLS_SERVER_NAME to a name that it has.",
         ));
     }
     let verifies = old.get("tls.internal_rpc.verify_incoming");
-    if verifies.or(old.get("tls.defaults.verify_incoming")).is_none_or(|value| *value != true) {
+    if verifies
+        .or(old.get("tls.defaults.verify_incoming"))
+        .is_none_or(|value| *value != true)
+    {
         found.push(Finding::note(
             "The servers do not require client certificates, so anybody who reaches their Raft \
              port can call them. Tribune's port will be as open while it serves Consul's agents.",
@@ -237,14 +279,19 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
 }
 
 pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
-    let lost = report.left_out.iter().filter(|(what, _)| *what != INTERNAL_RECORDS);
+    let lost = report
+        .left_out
+        .iter()
+        .filter(|(what, _)| *what != INTERNAL_RECORDS);
     let mut found = Vec::from_iter(lost.map(|(what, left)| {
         let effect = match what.as_str() {
             CA_ROOTS => "Sidecars and auto_encrypt would lose their certificates. Change the CA",
             _ => "Remove or replace them",
         };
         let (count, reason) = (left.count, &left.reason);
-        Finding::change(format!("A restore leaves out {count} {what}: {reason}. {effect} first."))
+        Finding::change(format!(
+            "A restore leaves out {count} {what}: {reason}. {effect} first."
+        ))
     }));
     let unusable = report.taken.get(UNUSABLE_AUTH_METHODS);
     found.extend(unusable.map(|count| {
@@ -253,7 +300,11 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
              aws-iam. Replace them first."
         ))
     }));
-    let kept = report.tokens.as_ref().map(|changes| changes.kept.as_slice()).unwrap_or_default();
+    let kept = report
+        .tokens
+        .as_ref()
+        .map(|changes| changes.kept.as_slice())
+        .unwrap_or_default();
     found.extend(kept.iter().map(|token| {
         Finding::change(format!(
             "Tribune has the token {token}, which Consul lacks and a restore would keep. Start \
@@ -296,7 +347,9 @@ pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
     }
     for (reason, names) in &usage.unsupported {
         let names = listed(names);
-        found.push(Finding::change(format!("{names}: {reason}. Stop using this feature first.")));
+        found.push(Finding::change(format!(
+            "{names}: {reason}. Stop using this feature first."
+        )));
     }
     let mut on_servers = SortedSet::new();
     for server in &survey.raft.servers {
@@ -369,7 +422,10 @@ mod tests {
     }
 
     fn severity(found: &[Finding], words: &str) -> Option<Severity> {
-        found.iter().find(|finding| finding.text.contains(words)).map(|finding| finding.severity)
+        found
+            .iter()
+            .find(|finding| finding.text.contains(words))
+            .map(|finding| finding.severity)
     }
 
     #[test]
@@ -387,9 +443,24 @@ mod tests {
             ("1.10.0", |_| {}, "Check it on c.", Some(Unchecked)),
             ("1.10.0", streams, "Set it on c", Some(Change)),
             ("1.10.0", blocks, "use_streaming_backend", None),
-            ("1.8.7", |survey| survey.datacenters.push("west".into()), "west", Some(Change)),
-            ("1.8.7", |survey| survey.raft.servers[1].voter = false, "Wait until", Some(Change)),
-            ("1.8.7", |survey| survey.is_healthy = false, "Autopilot", Some(Change)),
+            (
+                "1.8.7",
+                |survey| survey.datacenters.push("west".into()),
+                "west",
+                Some(Change),
+            ),
+            (
+                "1.8.7",
+                |survey| survey.raft.servers[1].voter = false,
+                "Wait until",
+                Some(Change),
+            ),
+            (
+                "1.8.7",
+                |survey| survey.is_healthy = false,
+                "Autopilot",
+                Some(Change),
+            ),
             (
                 "1.8.7",
                 |survey| survey.gossip_keys = vec![String::new(); 2],
@@ -422,8 +493,14 @@ mod tests {
             ("b", left, None),
         ] {
             let mut survey = survey("1.8.7");
-            survey.members.extend([server("t1", "a new", alive), server("t2", cluster, status)]);
-            assert_eq!(severity(&of_cluster(&survey), "t1; t2"), expected, "{cluster} {status}");
+            survey
+                .members
+                .extend([server("t1", "a new", alive), server("t2", cluster, status)]);
+            assert_eq!(
+                severity(&of_cluster(&survey), "t1; t2"),
+                expected,
+                "{cluster} {status}"
+            );
         }
     }
 
@@ -434,10 +511,15 @@ mod tests {
             |node: &str, what: &str| (node.to_owned(), SortedSet::from_iter([what.to_owned()]));
         let usage = Usage {
             session_ttls: vec![ttl(10, "short"), ttl(15, "long")],
-            by_node: [on("a", "service vault"), on("c", "service web")].into_iter().collect(),
+            by_node: [on("a", "service vault"), on("c", "service web")]
+                .into_iter()
+                .collect(),
             ..Usage::default()
         };
-        let found = [of_gap(&usage, Duration::from_secs(6)), of_data(&usage, &survey("1.8.7"))];
+        let found = [
+            of_gap(&usage, Duration::from_secs(6)),
+            of_data(&usage, &survey("1.8.7")),
+        ];
         let text = text(&found.concat());
         assert!(text.contains("short") && text.contains("vault"), "{text}");
         assert!(!text.contains("long") && !text.contains("web"), "{text}");

@@ -45,14 +45,23 @@ with 2 if something must change first.
         -server=t1=10.0.0.11 -server=t2=10.0.0.12 -server=t3=10.0.0.13
 ",
     flags: &[
-        Flag::list("consul-config", "Configuration file or directory of a Consul server."),
-        Flag::text("data-dir", "Data directory of the new servers; /var/lib/tribune by default."),
+        Flag::list(
+            "consul-config",
+            "Configuration file or directory of a Consul server.",
+        ),
+        Flag::text(
+            "data-dir",
+            "Data directory of the new servers; /var/lib/tribune by default.",
+        ),
         directory::FLAG,
         Flag::bool(
             "force",
             "Overwrite existing files, and write them even if security settings differ.",
         ),
-        Flag::map("server", "NAME=IP: node name and address of a new server. Give it for each."),
+        Flag::map(
+            "server",
+            "NAME=IP: node name and address of a new server. Give it for each.",
+        ),
         servers::ADDRESS_FLAG,
     ],
     run: Run::Flags(run),
@@ -76,7 +85,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     runtime.block_on(survey.read_gossip_keys(&routes.entry))?;
     let (datacenter, servers) = (&survey.entry.config.datacenter, survey.raft.servers.len());
     let clients = survey.clients().count();
-    console.line(&format!("Datacenter {datacenter}: {servers} servers, {clients} client agents"));
+    console.line(&format!(
+        "Datacenter {datacenter}: {servers} servers, {clients} client agents"
+    ));
 
     let mut found = findings::of_cluster(&survey);
     found.extend(findings::of_keyring(&survey));
@@ -85,10 +96,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if let Some(old) = &old {
         found.extend(certificates::of_clients(old));
         let compared = runtime.block_on(compare_security(&routes, &survey, old));
-        keeps_security = compared.iter().all(|finding| finding.severity != Severity::Change);
+        keeps_security = compared
+            .iter()
+            .all(|finding| finding.severity != Severity::Change);
         found.extend(compared);
     }
-    let source = survey.leader.as_ref().map_or(&routes.entry, |leader| &leader.client);
+    let source = survey
+        .leader
+        .as_ref()
+        .map_or(&routes.entry, |leader| &leader.client);
     let mut has_invalid_keys = false;
     match runtime.block_on(rehearsal::rehearse(source, &directory, datacenter)) {
         Ok(rehearsal) => {
@@ -112,7 +128,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let layout = Layout {
             servers: &new_servers,
             data_dir: flags.given("data-dir").unwrap_or("/var/lib/tribune"),
-            token: raw::config(&routes.entry).token.as_ref().map(|token| token.secret()),
+            token: raw::config(&routes.entry)
+                .token
+                .as_ref()
+                .map(|token| token.secret()),
             has_invalid_keys,
         };
         let files = new_config::files(&old, &survey, &layout)?;
@@ -122,7 +141,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         // All new servers have the same certificates.
         let first = written.iter().find(|path| path.ends_with(".json"));
         found.extend(first.and_then(|path| certificates::of_server(path)));
-        console.line(&format!("Wrote these files, which contain secrets: {}", listed(written)));
+        console.line(&format!(
+            "Wrote these files, which contain secrets: {}",
+            listed(written)
+        ));
     }
     conclude(console, &found)
 }
@@ -131,7 +153,10 @@ async fn compare_security(routes: &Routes, survey: &Survey, old: &OldConfig) -> 
     let running = security::read(routes, &survey.servers()).await;
     // All new servers get the same settings, so one label stands for them in the messages.
     let mut planned = security::ServerSettings::new();
-    planned.insert("the new servers".to_owned(), Ok(new_config::security(old, survey)));
+    planned.insert(
+        "the new servers".to_owned(),
+        Ok(new_config::security(old, survey)),
+    );
     security::compare(&running, &planned, security::ADVICE_FOR_PLAN)
 }
 
@@ -141,9 +166,13 @@ fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {
         let refuse = |why: &str| Failure::text(format!("-server={name}={address}: {why}"));
         let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-_.".contains(sign);
         if name.is_empty() || name.starts_with('.') || !name.chars().all(is_plain) {
-            return Err(refuse("a name consists of letters, digits, dots and dashes"));
+            return Err(refuse(
+                "a name consists of letters, digits, dots and dashes",
+            ));
         }
-        let ip = address.parse().map_err(|_| refuse("expected an IP address, without a port"))?;
+        let ip = address
+            .parse()
+            .map_err(|_| refuse("expected an IP address, without a port"))?;
         if servers.values().any(|known| *known == ip) || servers.insert(name.into(), ip).is_some() {
             return Err(refuse("another new server has this name or address"));
         }
@@ -152,8 +181,15 @@ fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {
 }
 
 fn show_rehearsal(console: &mut Console, rehearsal: &Rehearsal) {
-    let taken = rehearsal.report.taken.iter().map(|(what, count)| format!("{count} {what}"));
-    console.line(&format!("Restored in a rehearsal: {}", taken.collect::<Vec<_>>().join(", ")));
+    let taken = rehearsal
+        .report
+        .taken
+        .iter()
+        .map(|(what, count)| format!("{count} {what}"));
+    console.line(&format!(
+        "Restored in a rehearsal: {}",
+        taken.collect::<Vec<_>>().join(", ")
+    ));
     console.line(&format!(
         "Predicted gap: {}, of which {} to save and {} to restore on this machine",
         seconds(rehearsal.gap()),

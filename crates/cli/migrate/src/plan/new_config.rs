@@ -48,8 +48,9 @@ const LEFT_OUT: &[&str] = &[
     "ui_config.dir",
 ];
 /// The same as whole keys.
-const OF_OLD_NODE: &[&str] =
-    &["check", "checks", "serf_lan", "serf_wan", "service", "services", "watches"];
+const OF_OLD_NODE: &[&str] = &[
+    "check", "checks", "serf_lan", "serf_wan", "service", "services", "watches",
+];
 const MANAGEMENT_KEY: &str = "acl.tokens.initial_management";
 
 /// What the operator has chosen.
@@ -75,7 +76,10 @@ pub(super) fn files(
     }
     let mut files = BTreeMap::new();
     for (name, ip) in layout.servers {
-        if survey.agents().any(|member| member.name.eq_ignore_ascii_case(name)) {
+        if survey
+            .agents()
+            .any(|member| member.name.eq_ignore_ascii_case(name))
+        {
             return Err(Failure::text(format!(
                 "A Consul agent has the name {name}: choose another"
             )));
@@ -96,7 +100,10 @@ pub(super) fn files(
                 settings.insert("acl.initial_file", json!(file));
                 settings.insert("paths_relative_to_file", json!(true));
                 let tokens = [NewToken::management(&token.accessor, secret)];
-                files.insert(file, indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?);
+                files.insert(
+                    file,
+                    indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?,
+                );
             }
             // Only a setting can have given Consul a token whose secret is not a UUID.
             Some((_, secret)) => _ = settings.insert(MANAGEMENT_KEY, json!(secret)),
@@ -121,11 +128,19 @@ fn settings(
             && (*key == "client_addr" || key.starts_with("addresses."))
         {
             let is_old = |word: &str| consul_servers.iter().any(|old| old.addr == word);
-            let moved = |word: &str| if is_old(word) { ip.to_string() } else { word.to_owned() };
+            let moved = |word: &str| {
+                if is_old(word) {
+                    ip.to_string()
+                } else {
+                    word.to_owned()
+                }
+            };
             *text = Vec::from_iter(text.split(' ').map(moved)).join(" ");
         }
     }
-    let old_servers = consul_servers.iter().filter_map(|member| member.gossip_address());
+    let old_servers = consul_servers
+        .iter()
+        .filter_map(|member| member.gossip_address());
     let new_servers = layout.servers.values().filter(|other| **other != ip);
     let joins = old_servers.map(|address| address.to_string());
     let joins = Vec::from_iter(joins.chain(new_servers.map(IpAddr::to_string)));
@@ -148,12 +163,19 @@ fn settings(
 
 /// What all new servers take over from the datacenter.
 fn shared_settings(old: &OldConfig, survey: &Survey) -> SortedMap<&'static str, Json> {
-    let kept = old.rows().filter(|(row, _)| !is_replaced(row) && !is_left_out(row));
+    let kept = old
+        .rows()
+        .filter(|(row, _)| !is_replaced(row) && !is_left_out(row));
     let mut settings: SortedMap<&str, Json> =
         kept.map(|(row, value)| (row.key, value.clone())).collect();
     // The key in the files is only the first that the datacenter had.
     settings.remove("encrypt");
-    settings.extend(survey.gossip_keys.first().map(|key| ("encrypt", json!(key))));
+    settings.extend(
+        survey
+            .gossip_keys
+            .first()
+            .map(|key| ("encrypt", json!(key))),
+    );
     settings
 }
 
@@ -179,15 +201,20 @@ fn is_left_out(row: &Row) -> bool {
 fn nested(settings: SortedMap<&'static str, Json>) -> Json {
     let mut root = json!({});
     for (key, value) in settings {
-        *key.split('.').fold(&mut root, |block, name| &mut block[name]) = value;
+        *key.split('.')
+            .fold(&mut root, |block, name| &mut block[name]) = value;
     }
     root
 }
 
 /// What the operator must know about the written files.
 pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
-    let left_out = old.rows().filter(|(row, _)| !is_replaced(row) && is_left_out(row));
-    let left_out = left_out.map(|(row, _)| row.key).chain(old.unknown.iter().map(String::as_str));
+    let left_out = old
+        .rows()
+        .filter(|(row, _)| !is_replaced(row) && is_left_out(row));
+    let left_out = left_out
+        .map(|(row, _)| row.key)
+        .chain(old.unknown.iter().map(String::as_str));
     let left_out = Vec::from_iter(left_out);
     let of_tls = old.rows().filter(|(row, _)| {
         row.key.starts_with("tls.") && (row.key.ends_with("_file") || row.key.ends_with("_path"))
@@ -196,10 +223,15 @@ pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
     let mut found = Vec::new();
     if !left_out.is_empty() {
         let keys = left_out.join(", ");
-        found.push(Finding::note(format!("The new files leave out these settings: {keys}.")));
+        found.push(Finding::note(format!(
+            "The new files leave out these settings: {keys}."
+        )));
     }
     if !paths.is_empty() {
-        found.push(Finding::note(format!("Copy these to each new server: {}.", listed(paths))));
+        found.push(Finding::note(format!(
+            "Copy these to each new server: {}.",
+            listed(paths)
+        )));
     }
     found
 }
@@ -212,16 +244,25 @@ pub(super) fn write(
 ) -> Result<Vec<String>, Failure> {
     let path = |name: &str| directory.path(name).display().to_string();
     for (name, content) in files {
-        if !replaces && directory.read(name)?.is_some_and(|old| old != content.as_bytes()) {
+        if !replaces
+            && directory
+                .read(name)?
+                .is_some_and(|old| old != content.as_bytes())
+        {
             return Err(Failure::text(format!(
                 "{} exists with other content. Add -force to replace it",
                 path(name)
             )));
         }
     }
-    files.iter().try_for_each(|(name, content)| directory.write(name, content.as_bytes()))?;
+    files
+        .iter()
+        .try_for_each(|(name, content)| directory.write(name, content.as_bytes()))?;
     for name in files.keys().filter(|name| name.ends_with(".json")) {
-        let args = AgentArgs { config_paths: vec![path(name)], ..AgentArgs::default() };
+        let args = AgentArgs {
+            config_paths: vec![path(name)],
+            ..AgentArgs::default()
+        };
         if let Err(errors) = tribune_config::validate(&args, &Machine) {
             return Err(Failure::multiline(format!(
                 "Tribune does not accept all of Consul's settings. Edit {}: {errors}",
@@ -243,7 +284,8 @@ mod tests {
 
     fn written(master: &str) -> BTreeMap<String, String> {
         let mut old = OldConfig::default();
-        old.add("bind_addr = \"10.0.0.1\"\r\nclient_addr = \"127.0.0.1 10.0.0.1\"\r\n").unwrap();
+        old.add("bind_addr = \"10.0.0.1\"\r\nclient_addr = \"127.0.0.1 10.0.0.1\"\r\n")
+            .unwrap();
         old.add(r#"encrypt = "first" verify_incoming = true retry_join = ["x"] no_such = 1"#)
             .unwrap();
         let acl = json!({ "acl": { "enabled": true, "tokens": { "master": master } } });
@@ -280,7 +322,10 @@ mod tests {
             "start_in_standby": true,
             "tls": { "defaults": { "verify_incoming": true } }, "disable_kv_key_validation": true,
         });
-        assert_eq!(serde_json::from_slice::<Json>(files["t1.json"].as_bytes()).unwrap(), expected);
+        assert_eq!(
+            serde_json::from_slice::<Json>(files["t1.json"].as_bytes()).unwrap(),
+            expected
+        );
         assert_eq!(files.len(), 1);
     }
 
@@ -300,6 +345,9 @@ mod tests {
         let settings = json!({ "data_dir": "data", "unknown": 1 }).to_string();
         let files = BTreeMap::from([("server.json".to_owned(), settings)]);
         let error = write(&directory, &files, false).unwrap_err().text.unwrap();
-        assert!(error.contains("\n\t* invalid config key unknown"), "{error}");
+        assert!(
+            error.contains("\n\t* invalid config key unknown"),
+            "{error}"
+        );
     }
 }

@@ -35,7 +35,9 @@ impl OldConfig {
         for path in paths {
             let files = files(Path::new(path)).map_err(failed(format!("Cannot read {path}")))?;
             if files.is_empty() {
-                return Err(Failure::text(format!("{path} contains no .hcl or .json file")));
+                return Err(Failure::text(format!(
+                    "{path} contains no .hcl or .json file"
+                )));
             }
             for file in files {
                 let cannot = || format!("Cannot read {}", file.display());
@@ -49,10 +51,17 @@ impl OldConfig {
 
     pub fn add(&mut self, text: &str) -> Result<(), ParseError> {
         let is_json = text.trim_start().starts_with('{');
-        let root = if is_json { json::parse(text) } else { hcl::parse(text) };
+        let root = if is_json {
+            json::parse(text)
+        } else {
+            hcl::parse(text)
+        };
         let root = root.map_err(|error| match error.shows_value {
             true => ParseError::Value(error.position),
-            false => ParseError::Syntax { message: error.message, position: error.position },
+            false => ParseError::Syntax {
+                message: error.message,
+                position: error.position,
+            },
         })?;
         self.add_block("", &root);
         Ok(())
@@ -67,7 +76,9 @@ impl OldConfig {
     }
 
     pub fn rows(&self) -> impl Iterator<Item = (&'static Row, &Json)> {
-        self.values.iter().filter_map(|(key, value)| Some((table::find(key)?, value)))
+        self.values
+            .iter()
+            .filter_map(|(key, value)| Some((table::find(key)?, value)))
     }
 
     fn add_block(&mut self, prefix: &str, block: &Value) {
@@ -76,7 +87,10 @@ impl OldConfig {
             Data::List(items) => return items.iter().for_each(|item| self.add_block(prefix, item)),
             _ => return,
         };
-        for member in members.iter().filter(|member| member.value.data != Data::Null) {
+        for member in members
+            .iter()
+            .filter(|member| member.value.data != Data::Null)
+        {
             let key = format!("{prefix}{}", member.key.to_lowercase());
             match table::find(&key) {
                 Some(row) => self.set(row, &member.value),
@@ -95,7 +109,12 @@ impl OldConfig {
             (_, new) => new,
         };
         let is_map = matches!(row.kind, KeyType::Map | KeyType::Durations);
-        match (self.values.entry(row.alias_of.unwrap_or(row.key)).or_default(), new) {
+        match (
+            self.values
+                .entry(row.alias_of.unwrap_or(row.key))
+                .or_default(),
+            new,
+        ) {
             (Json::Array(old), Json::Array(new)) => old.extend(new),
             (Json::Object(old), Json::Object(new)) if is_map => old.extend(new),
             (old, new) => *old = new,
@@ -107,8 +126,16 @@ fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     if !Machine.is_dir(path)? {
         return Ok(vec![path.to_owned()]);
     }
-    let mut files = Vec::from_iter(Machine.list_dir(path)?.into_iter().map(|name| path.join(name)));
-    files.retain(|file| file.extension().is_some_and(|end| end == "hcl" || end == "json"));
+    let mut files = Vec::from_iter(
+        Machine
+            .list_dir(path)?
+            .into_iter()
+            .map(|name| path.join(name)),
+    );
+    files.retain(|file| {
+        file.extension()
+            .is_some_and(|end| end == "hcl" || end == "json")
+    });
     files.order();
     Ok(files)
 }

@@ -65,7 +65,12 @@ pub(super) async fn rehearse(
     let usage = Usage::read(&archive)?;
     let restored = restore(archive, directory, datacenter).await;
     let (report, restore_time) = restored.map_err(|why| Failure::text(why.to_string()))?;
-    Ok(Rehearsal { report, usage, save_time, restore_time })
+    Ok(Rehearsal {
+        report,
+        usage,
+        save_time,
+        restore_time,
+    })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -101,7 +106,9 @@ async fn start_and_restore(
     directory: &Directory,
     datacenter: &str,
 ) -> Result<(RestoreReport, Duration), RehearsalError> {
-    let folder = tempfile::Builder::new().prefix("rehearsal").tempdir_in(directory.path(""))?;
+    let folder = tempfile::Builder::new()
+        .prefix("rehearsal")
+        .tempdir_in(directory.path(""))?;
     let mut ports = PortBlock::claim()?;
     let (mut server, client) = start(folder.path(), datacenter, &mut ports)?;
     await_start(&mut server.process, &client, &folder.path().join(LOG)).await?;
@@ -128,7 +135,12 @@ async fn restore_into(
     archive: Bytes,
 ) -> Result<(RestoreReport, Duration), RehearsalError> {
     let began = Instant::now();
-    let report = raw::restore(server, "/v1/snapshot", &[("save", "false")], Cursor::new(archive));
+    let report = raw::restore(
+        server,
+        "/v1/snapshot",
+        &[("save", "false")],
+        Cursor::new(archive),
+    );
     let mut report = report.await?;
     // These are the temporary server's own.
     report.tokens = None;
@@ -148,9 +160,18 @@ impl TemporaryServer {
     fn watch(process: Child, folder: &Path) -> TemporaryServer {
         const SCRIPT: &str = r#"read -r _; kill -9 "$1"; sleep 1; rm -rf -- "$2""#;
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", SCRIPT, "sh", &process.id().to_string()]).arg(folder).process_group(0);
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        TemporaryServer { process, watchdog: command.spawn().ok() }
+        command
+            .args(["-c", SCRIPT, "sh", &process.id().to_string()])
+            .arg(folder)
+            .process_group(0);
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        TemporaryServer {
+            process,
+            watchdog: command.spawn().ok(),
+        }
     }
 }
 
@@ -193,12 +214,21 @@ fn start(
     let file = folder.join("config.json");
     let log = File::create(folder.join(LOG))?;
     private_file::write(&file, config.to_string().as_bytes())?;
-    let client =
-        Config { token: Some(Token::new(token)), ..Config::new(format!("127.0.0.1:{http}")) };
+    let client = Config {
+        token: Some(Token::new(token)),
+        ..Config::new(format!("127.0.0.1:{http}"))
+    };
     let client = Client::new(client).map_err(io::Error::other)?;
     let mut command = Command::new(tribune_os::process::program::path()?);
-    command.args(["agent", "-config-file"]).arg(file).env_remove("NOTIFY_SOCKET");
-    let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
+    command
+        .args(["agent", "-config-file"])
+        .arg(file)
+        .env_remove("NOTIFY_SOCKET");
+    let child = command
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .spawn()?;
     Ok((TemporaryServer::watch(child, folder), client))
 }
 
@@ -214,8 +244,13 @@ mod tests {
         std::fs::write(&log, b"starting\ncannot create /caf\xe9\n").unwrap();
         let mut server = Command::new("false").spawn().unwrap();
         server.wait().unwrap();
-        let error = await_start(&mut server, &client(agent(json!({}))), &log).await.unwrap_err();
-        assert!(error.to_string().contains(": cannot create /caf"), "{error}");
+        let error = await_start(&mut server, &client(agent(json!({}))), &log)
+            .await
+            .unwrap_err();
+        assert!(
+            error.to_string().contains(": cannot create /caf"),
+            "{error}"
+        );
     }
 
     #[tokio::test]

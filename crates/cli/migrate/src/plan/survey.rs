@@ -86,7 +86,9 @@ impl<'a> NewToken<'a> {
             accessor,
             secret,
             description: "The operator's token, until the migration restores all tokens",
-            policies: [PolicyLink { id: MANAGEMENT_ID.to_owned() }],
+            policies: [PolicyLink {
+                id: MANAGEMENT_ID.to_owned(),
+            }],
         }
     }
 }
@@ -97,7 +99,10 @@ impl Survey {
         let entry = consul::get::<AgentInfo>(client, "/v1/agent/self").await;
         let entry = entry.map_err(|error| match error.status() {
             Some(403) => Failure::text(format!("Give a management token of Consul: {error}")),
-            _ => failed(format!("Cannot reach Consul at {}", consul::address(client)))(error),
+            _ => failed(format!(
+                "Cannot reach Consul at {}",
+                consul::address(client)
+            ))(error),
         })?;
         let token = match entry.debug_config.acls_enabled {
             true => Some(consul::read::<OwnToken>(client, "/v1/acl/token/self").await?),
@@ -146,7 +151,9 @@ impl Survey {
 
     /// Consul's own agents that have not left.
     pub fn agents(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| !member.has_left() && !member.has_tribune_tag())
+        self.members
+            .iter()
+            .filter(|member| !member.has_left() && !member.has_tribune_tag())
     }
 
     pub fn clients(&self) -> impl Iterator<Item = &Member> {
@@ -160,8 +167,13 @@ async fn reach_leader(
 ) -> Result<ReachedLeader, LeaderError> {
     let leader = raft.servers.iter().find(|server| server.leader);
     let leader = leader.ok_or(LeaderError::NoLeader)?;
-    let address: SocketAddr =
-        leader.address.parse().map_err(|_| LeaderError::InvalidAddress(leader.address.clone()))?;
+    let address: SocketAddr = leader
+        .address
+        .parse()
+        .map_err(|_| LeaderError::InvalidAddress(leader.address.clone()))?;
     let client = routes.reach(&leader.node, address).await?;
-    Ok(ReachedLeader { info: consul::get(&client, "/v1/agent/self").await?, client })
+    Ok(ReachedLeader {
+        info: consul::get(&client, "/v1/agent/self").await?,
+        client,
+    })
 }

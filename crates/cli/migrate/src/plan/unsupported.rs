@@ -39,7 +39,10 @@ impl MeshUsage {
             Err(why) => self.note(&name, [format!("Tribune refuses such an entry: {why}")]),
         }
         let withheld = withheld_field(&entry);
-        self.note(&name, withheld.map(|field| format!("Consul's agents would not get {field}")));
+        self.note(
+            &name,
+            withheld.map(|field| format!("Consul's agents would not get {field}")),
+        );
         if let Entry::ProxyDefaults(global) = entry {
             self.global_config = global.raw_config();
         }
@@ -68,8 +71,14 @@ impl MeshUsage {
 
     fn note(&mut self, name: &str, reasons: impl IntoIterator<Item = String>) {
         // A fleet keeps its Envoys in a move, so settings that Envoy obeys are no obstacle.
-        for reason in reasons.into_iter().filter(|reason| !reason.starts_with(ONLY_ENVOY)) {
-            self.unsupported.entry(reason).or_default().insert(name.to_owned());
+        for reason in reasons
+            .into_iter()
+            .filter(|reason| !reason.starts_with(ONLY_ENVOY))
+        {
+            self.unsupported
+                .entry(reason)
+                .or_default()
+                .insert(name.to_owned());
         }
     }
 }
@@ -91,7 +100,10 @@ fn warnings_of_settings(registration: &Registration) -> Vec<String> {
         local_service_port: registration.proxy.local_service_port,
         ..ConnectProxy::default()
     };
-    let without_settings = warnings_of(&Registration { proxy, ..registration.clone() });
+    let without_settings = warnings_of(&Registration {
+        proxy,
+        ..registration.clone()
+    });
     let mut warnings = warnings_of(registration);
     warnings.retain(|warning| !without_settings.contains(warning));
     warnings
@@ -145,17 +157,32 @@ mod tests {
             json!({ "Kind": "service-intentions", "Name": "db", "Sources": sources, "JWT": jwt });
         let upstreams = json!({ "Defaults": { "ConnectTimeoutMs": 5 } });
         for (entry, expected) in [
-            (defaults("EnvoyExtensions", json!([{ "Name": "builtin/ext-authz" }])), "refuses"),
-            (defaults("EnvoyExtensions", json!([{ "Name": "builtin/lua" }])), "EnvoyExtensions"),
+            (
+                defaults("EnvoyExtensions", json!([{ "Name": "builtin/ext-authz" }])),
+                "refuses",
+            ),
+            (
+                defaults("EnvoyExtensions", json!([{ "Name": "builtin/lua" }])),
+                "EnvoyExtensions",
+            ),
             (defaults("Mode", json!("transparent")), "Mode"),
-            (defaults("MutualTLSMode", json!("permissive")), "MutualTLSMode"),
+            (
+                defaults("MutualTLSMode", json!("permissive")),
+                "MutualTLSMode",
+            ),
             (defaults("UpstreamConfig", upstreams), "UpstreamConfig"),
-            (json!({ "Kind": "proxy-defaults", "AccessLogs": { "Enabled": true } }), "AccessLogs"),
+            (
+                json!({ "Kind": "proxy-defaults", "AccessLogs": { "Enabled": true } }),
+                "AccessLogs",
+            ),
             (json!({ "Kind": "tcp-route", "Name": "db" }), "API gateway"),
             (needs_jwt, "JWT"),
         ] {
             let found = reasons(&[entry], &[]);
-            assert!(found.iter().any(|reason| reason.contains(expected)), "{expected}: {found:?}");
+            assert!(
+                found.iter().any(|reason| reason.contains(expected)),
+                "{expected}: {found:?}"
+            );
         }
     }
 
@@ -164,13 +191,22 @@ mod tests {
         let of_peer =
             json!([{ "DestinationName": "a", "DestinationPeer": "b", "LocalBindPort": 1 }]);
         for (proxy, expected) in [
-            (json!({ "Kind": "mesh-gateway", "Service": "edge" }), "mesh-gateway"),
+            (
+                json!({ "Kind": "mesh-gateway", "Service": "edge" }),
+                "mesh-gateway",
+            ),
             (sidecar("Mode", json!("transparent")), "Mode"),
             (sidecar("Upstreams", of_peer), "peering"),
-            (sidecar("Config", json!({ "envoy_public_listener_json": "{}" })), "are denied"),
+            (
+                sidecar("Config", json!({ "envoy_public_listener_json": "{}" })),
+                "are denied",
+            ),
         ] {
             let found = reasons(&[], &[proxy]);
-            assert!(found.iter().any(|reason| reason.contains(expected)), "{expected}: {found:?}");
+            assert!(
+                found.iter().any(|reason| reason.contains(expected)),
+                "{expected}: {found:?}"
+            );
         }
     }
 
@@ -184,7 +220,10 @@ mod tests {
         ];
         let proxies = [
             json!({ "Kind": "ingress-gateway", "Service": "edge", "Proxy": { "Config": config } }),
-            sidecar("Upstreams", json!([{ "DestinationName": "a", "LocalBindPort": 1 }])),
+            sidecar(
+                "Upstreams",
+                json!([{ "DestinationName": "a", "LocalBindPort": 1 }]),
+            ),
         ];
         assert_eq!(reasons(&entries, &proxies), [""; 0]);
     }

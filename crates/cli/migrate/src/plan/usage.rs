@@ -41,7 +41,8 @@ impl Usage {
             Row::Session(session) => {
                 let name = format!("{:?} of {}", session.name, session.node);
                 if session.ttl_ms > 0 {
-                    self.session_ttls.push((Duration::from_millis(session.ttl_ms), name.clone()));
+                    self.session_ttls
+                        .push((Duration::from_millis(session.ttl_ms), name.clone()));
                 }
                 let of_node = self.by_node.entry(session.node.to_string()).or_default();
                 of_node.insert(format!("session {name}"));
@@ -56,7 +57,8 @@ impl Usage {
             Row::Entry(row) => mesh.add_entry(row),
             Row::Prepared(row) => self.add_query(row),
             Row::Key(row) if key_complaint(row.key()).is_some() => {
-                self.invalid_keys.push(format!("{:?}", String::from_utf8_lossy(row.key())));
+                self.invalid_keys
+                    .push(format!("{:?}", String::from_utf8_lossy(row.key())));
             }
             _ => {}
         }
@@ -64,9 +66,17 @@ impl Usage {
 
     fn add_query(&mut self, row: &PreparedRow) {
         if let Some(why) = prepared_query::complaint(row) {
-            let name = if row.name.is_empty() { &row.id } else { &row.name };
-            let names = self.unsupported.entry(format!("Tribune refuses such a query: {why}"));
-            names.or_default().insert(format!("prepared query {name:?}"));
+            let name = if row.name.is_empty() {
+                &row.id
+            } else {
+                &row.name
+            };
+            let names = self
+                .unsupported
+                .entry(format!("Tribune refuses such a query: {why}"));
+            names
+                .or_default()
+                .insert(format!("prepared query {name:?}"));
         }
     }
 }
@@ -87,7 +97,10 @@ mod tests {
         for (query, expected) in [
             (json!({ "Name": "q", "Service": db }), 0),
             (json!({ "Name": "q", "Service": to_peer }), 1),
-            (json!({ "Name": "q", "Service": db, "Template": bad_template }), 1),
+            (
+                json!({ "Name": "q", "Service": db, "Template": bad_template }),
+                1,
+            ),
         ] {
             let row = PreparedRow::from(decode::answer::<PreparedQuery>(&query).unwrap());
             let mut usage = Usage::default();

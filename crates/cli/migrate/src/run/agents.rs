@@ -61,8 +61,9 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
         };
         apis.extend(api.map(|api| (agent.name.clone(), api)));
     }
-    let probes =
-        apis.into_iter().map(async |(name, api)| answers(&api).await.then_some((name, api)));
+    let probes = apis
+        .into_iter()
+        .map(async |(name, api)| answers(&api).await.then_some((name, api)));
     join_some(probes).await.into_iter().collect()
 }
 
@@ -93,7 +94,10 @@ fn on_own_host(entry: &Client, agent: &Member) -> Option<Client> {
 
 /// Certificates from `consul tls` contain no address. A client agent's certificate has this name.
 fn certificate_name(agent: &Member) -> Option<String> {
-    agent.tags.get("dc").map(|datacenter| format!("client.{datacenter}.consul"))
+    agent
+        .tags
+        .get("dc")
+        .map(|datacenter| format!("client.{datacenter}.consul"))
 }
 
 fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Option<Client> {
@@ -144,7 +148,10 @@ mod tests {
         let chosen = sample(&agents);
         assert!(chosen.len() <= SAMPLE_MAX);
         for network in ["10.0.0.", "10.0.1.", "10.0.2.", "10.0.3."] {
-            assert!(chosen.iter().any(|agent| agent.addr.starts_with(network)), "{network}");
+            assert!(
+                chosen.iter().any(|agent| agent.addr.starts_with(network)),
+                "{network}"
+            );
         }
     }
 
@@ -152,9 +159,10 @@ mod tests {
     async fn a_named_agent_is_called_at_its_address_with_the_tls_name_of_a_client() {
         let tunnel = agent(json!({})).to_string();
         let flags = agent_addr(&format!("a={tunnel}"));
-        for (operators_name, expected) in
-            [(Some("server.dc1.consul"), Some("client.dc1.consul")), (None, None)]
-        {
+        for (operators_name, expected) in [
+            (Some("server.dc1.consul"), Some("client.dc1.consul")),
+            (None, None),
+        ] {
             let entry = consul::changed(&client(agent(json!({}))), |config| {
                 config.tls_files.server_name = operators_name.map(str::to_owned);
             });
@@ -175,7 +183,11 @@ mod tests {
     #[test]
     fn a_client_agent_never_gets_the_credentials_of_the_operator() {
         let secret = Some(Token::new("a:b"));
-        let config = Config { token: secret.clone(), basic_auth: secret, ..Config::default() };
+        let config = Config {
+            token: secret.clone(),
+            basic_auth: secret,
+            ..Config::default()
+        };
         let api = on_own_host(&Client::new(config).unwrap(), &member("127.0.0.9".into())).unwrap();
         let config = raw::config(&api);
         assert_eq!(config.address, "127.0.0.9:8500");

@@ -86,8 +86,10 @@ pub(super) async fn verify(
     let time_max = arrival_time_max(flags, names.len())?;
     let servers = tribune.living_servers().await?;
     let routes = Routes::new(tribune.client.clone(), flags);
-    let (server_apis, agent_apis) =
-        tokio::join!(routes.reach_all(&servers), agents::find(entry, flags, &living));
+    let (server_apis, agent_apis) = tokio::join!(
+        routes.reach_all(&servers),
+        agents::find(entry, flags, &living)
+    );
     let began = Instant::now();
     let mut evidence = Evidence::default();
     loop {
@@ -95,8 +97,10 @@ pub(super) async fn verify(
         evidence.send_requests(&agent_apis, &servers).await;
         evidence.ask_servers(&server_apis).await;
         let expected = read_expected(tribune, &names).await?;
-        let missing: Vec<&ExpectedAgent> =
-            expected.iter().filter(|agent| !evidence.has_arrived(agent)).collect();
+        let missing: Vec<&ExpectedAgent> = expected
+            .iter()
+            .filter(|agent| !evidence.has_arrived(agent))
+            .collect();
         if missing.is_empty() {
             let count = expected.len();
             console.line(&format!(
@@ -114,7 +118,9 @@ pub(super) async fn verify(
 fn arrival_time_max(flags: &Parsed, agent_count: usize) -> Result<Duration, Failure> {
     let agent_count = u32::try_from(agent_count).unwrap_or(u32::MAX);
     let needed = ARRIVAL_TIME_BASE + ARRIVAL_TIME_PER_AGENT * agent_count;
-    Ok(flags.duration("timeout")?.map_or(needed, |given| given.min(needed)))
+    Ok(flags
+        .duration("timeout")?
+        .map_or(needed, |given| given.min(needed)))
 }
 
 /// Returns the named agents that still run Consul and belong to the datacenter. An agent
@@ -136,7 +142,11 @@ async fn read_expected(
         lost.retain(|name| in_catalog.contains(name));
     }
     let mut expected = ExpectedAgent::of_alive(&alive);
-    let lost_agent = |name| ExpectedAgent { name, own_ip: None, is_alive: false };
+    let lost_agent = |name| ExpectedAgent {
+        name,
+        own_ip: None,
+        is_alive: false,
+    };
     expected.extend(lost.into_iter().map(lost_agent));
     expected.retain(|agent| !replaced.contains(&agent.name));
     Ok(expected)
@@ -170,8 +180,9 @@ impl Evidence {
     }
 
     async fn ask_servers(&mut self, apis: &ServerApis) {
-        let reads =
-            apis.values().map(async |api| consul::get::<Vec<IpAddr>>(api, SERVED_PATH).await.ok());
+        let reads = apis
+            .values()
+            .map(async |api| consul::get::<Vec<IpAddr>>(api, SERVED_PATH).await.ok());
         for addresses in join_some(reads).await {
             self.served.extend(addresses);
         }
@@ -225,7 +236,10 @@ impl Evidence {
 
     fn failure(&self, missing: &[&ExpectedAgent]) -> Failure {
         let names = listed(missing.iter().map(|agent| &agent.name));
-        let cause = missing.iter().find_map(|agent| self.cause(agent)).unwrap_or_default();
+        let cause = missing
+            .iter()
+            .find_map(|agent| self.cause(agent))
+            .unwrap_or_default();
         Failure::text(format!(
             "Tribune has the data and accepts writes, but no request has worked through these \
              agents: {names}{cause}. Open the server and gossip ports of all new servers to them, \
@@ -238,7 +252,11 @@ impl Evidence {
 /// An agent needs a server for this request, but no token.
 async fn request_through(api: &Client, servers: &Servers) -> RequestResult {
     match consul::get::<String>(api, "/v1/status/leader").await {
-        Ok(leader) if servers.values().any(|address| leader.parse() == Ok(*address)) => {
+        Ok(leader)
+            if servers
+                .values()
+                .any(|address| leader.parse() == Ok(*address)) =>
+        {
             RequestResult::Worked
         }
         Ok(leader) => RequestResult::Failed(RequestError::OtherLeader(leader)),
@@ -265,11 +283,18 @@ mod tests {
     const IP: [u8; 4] = [10, 0, 0, 1];
 
     fn expected_agent(is_alive: bool) -> ExpectedAgent {
-        ExpectedAgent { name: "a".to_owned(), own_ip: Some(IP.into()), is_alive }
+        ExpectedAgent {
+            name: "a".to_owned(),
+            own_ip: Some(IP.into()),
+            is_alive,
+        }
     }
 
     fn after_request(result: RequestResult) -> Evidence {
-        Evidence { requests: [("a".to_owned(), result)].into(), ..Evidence::default() }
+        Evidence {
+            requests: [("a".to_owned(), result)].into(),
+            ..Evidence::default()
+        }
     }
 
     #[test]
@@ -285,7 +310,10 @@ mod tests {
     fn a_call_that_a_server_has_answered_counts_unless_a_request_fails() {
         let failed = RequestResult::Failed(RequestError::OtherLeader(String::new()));
         for (result, expected) in [(RequestResult::Inconclusive, true), (failed, false)] {
-            let evidence = Evidence { served: [IP.into()].into(), ..after_request(result) };
+            let evidence = Evidence {
+                served: [IP.into()].into(),
+                ..after_request(result)
+            };
             assert_eq!(evidence.has_arrived(&expected_agent(true)), expected);
         }
     }
@@ -304,7 +332,10 @@ mod tests {
     fn an_address_that_agents_share_identifies_none_of_them() {
         let pool = json!([{ "Addr": "10.0.0.1" }, { "Addr": "10.0.0.1" }, { "Addr": "10.0.0.2" }]);
         let expected = ExpectedAgent::of_alive(&decode::answer::<Vec<Member>>(&pool).unwrap());
-        let known: Vec<bool> = expected.iter().map(|agent| agent.own_ip.is_some()).collect();
+        let known: Vec<bool> = expected
+            .iter()
+            .map(|agent| agent.own_ip.is_some())
+            .collect();
         assert_eq!(known, [false, false, true]);
     }
 
@@ -319,10 +350,17 @@ mod tests {
             "/v1/catalog/nodes": [node("alive"), node("failed"), node("forgotten")],
         }))));
         let names = ["alive", "failed", "forgotten", "left", "pruned", "replaced"];
-        let expected = read_expected(&tribune, &names.map(String::from).into()).await.unwrap();
-        let found: Vec<(&str, bool)> =
-            expected.iter().map(|agent| (agent.name.as_str(), agent.is_alive)).collect();
-        assert_eq!(found, [("alive", true), ("failed", false), ("forgotten", false)]);
+        let expected = read_expected(&tribune, &names.map(String::from).into())
+            .await
+            .unwrap();
+        let found: Vec<(&str, bool)> = expected
+            .iter()
+            .map(|agent| (agent.name.as_str(), agent.is_alive))
+            .collect();
+        assert_eq!(
+            found,
+            [("alive", true), ("failed", false), ("forgotten", false)]
+        );
     }
 
     #[tokio::test]
@@ -332,9 +370,21 @@ mod tests {
             let api = client(agent(json!({ "/v1/status/leader": answer })));
             request_through(&api, &servers).await
         };
-        assert!(matches!(result_of(json!("10.0.0.9:8300")).await, RequestResult::Worked));
-        assert!(matches!(result_of(json!("10.0.0.1:8300")).await, RequestResult::Failed(_)));
-        assert!(matches!(result_of(json!(500)).await, RequestResult::Failed(_)));
-        assert!(matches!(result_of(json!(403)).await, RequestResult::Inconclusive));
+        assert!(matches!(
+            result_of(json!("10.0.0.9:8300")).await,
+            RequestResult::Worked
+        ));
+        assert!(matches!(
+            result_of(json!("10.0.0.1:8300")).await,
+            RequestResult::Failed(_)
+        ));
+        assert!(matches!(
+            result_of(json!(500)).await,
+            RequestResult::Failed(_)
+        ));
+        assert!(matches!(
+            result_of(json!(403)).await,
+            RequestResult::Inconclusive
+        ));
     }
 }

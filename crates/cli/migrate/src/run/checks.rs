@@ -43,18 +43,30 @@ impl Checks<'_> {
         let report = self.tribune.report().await?;
         let servers = self.running_consul_servers(&report).await?;
         let survey = Survey::read(self.routes).await?;
-        let leader = survey.leader.as_ref().map_err(|why| Failure::text(why.to_string()))?;
+        let leader = survey
+            .leader
+            .as_ref()
+            .map_err(|why| Failure::text(why.to_string()))?;
         check_old_servers(&servers, &survey).await?;
         check_failed_servers(&report, self.flags.list("stopped")).await?;
 
-        let clients: Vec<Member> =
-            survey.clients().filter(|agent| agent.is_alive()).cloned().collect();
+        let clients: Vec<Member> = survey
+            .clients()
+            .filter(|agent| agent.is_alive())
+            .cloned()
+            .collect();
         let new_servers = self.tribune.living_servers().await?;
         let mut found = self.compare_security(&survey, &new_servers).await;
-        found.extend(self.check_connections(&survey, leader, &clients, &new_servers).await?);
+        found.extend(
+            self.check_connections(&survey, leader, &clients, &new_servers)
+                .await?,
+        );
         let failed_servers = report.servers.iter().filter(|server| !server.alive);
         found.extend(failed_servers.map(|server| {
-            Finding::change(format!("Tribune's server {} has failed. Start it.", server.name))
+            Finding::change(format!(
+                "Tribune's server {} has failed. Start it.",
+                server.name
+            ))
         }));
 
         let mut known_from_plan = findings::of_cluster(&survey);
@@ -66,9 +78,13 @@ impl Checks<'_> {
         found.extend(known_from_plan);
 
         console.eprint(&findings::text(&found));
-        let must_change = found.iter().any(|finding| finding.severity == Severity::Change);
+        let must_change = found
+            .iter()
+            .any(|finding| finding.severity == Severity::Change);
         if must_change && !self.flags.bool("force") {
-            return Err(Failure::text("Nothing was changed. Fix this first, or add -force"));
+            return Err(Failure::text(
+                "Nothing was changed. Fix this first, or add -force",
+            ));
         }
         let withdrawn = self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         Ok(Journal {
@@ -142,7 +158,10 @@ impl Checks<'_> {
         found.extend(gossip::check(&leader.client, new_servers, &server_apis).await?);
 
         let identity = &leader.info.config;
-        if let Some(member) = survey.agents().find(|member| member.name == identity.node_name) {
+        if let Some(member) = survey
+            .agents()
+            .find(|member| member.name == identity.node_name)
+        {
             found.extend(tls::check(member, &identity.datacenter, new_servers, &server_apis).await);
         }
         Ok(found)
@@ -155,7 +174,9 @@ impl Checks<'_> {
     ) -> Result<Vec<Finding>, Failure> {
         let mut found = findings::of_data(&Usage::read(&archive)?, survey);
         // A dry run compares the tokens with the new servers' tokens, but loads no rows.
-        found.extend(findings::of_restore(&self.tribune.try_restore(archive.clone()).await?));
+        found.extend(findings::of_restore(
+            &self.tribune.try_restore(archive.clone()).await?,
+        ));
         let datacenter = &survey.entry.config.datacenter;
         if let Err(why) = rehearsal::restore(archive, self.directory, datacenter).await {
             found.push(judge_failed_rehearsal(&why)?);
@@ -170,9 +191,9 @@ fn judge_failed_rehearsal(why: &RehearsalError) -> Result<Finding, Failure> {
         RehearsalError::Setup(_) | RehearsalError::NoServer { .. } => {
             Ok(Finding::change(format!("{why}.")))
         }
-        RehearsalError::Restore(_) | RehearsalError::Interrupted => {
-            Err(Failure::text(format!("{why}. Consul's servers keep running")))
-        }
+        RehearsalError::Restore(_) | RehearsalError::Interrupted => Err(Failure::text(format!(
+            "{why}. Consul's servers keep running"
+        ))),
     }
 }
 
@@ -199,7 +220,9 @@ async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Fai
 async fn check_failed_servers(report: &ModeReport, switched_off: &[String]) -> Result<(), Failure> {
     let mut probed = servers::probe(&servers::failed_in_pool(report), switched_off).await;
     probed.retain(|_, liveness| *liveness != Liveness::Stopped);
-    let Some(first) = probed.keys().next() else { return Ok(()) };
+    let Some(first) = probed.keys().next() else {
+        return Ok(());
+    };
     Err(Failure::text(format!(
         "Nothing was changed. These servers of Consul have failed in the gossip pool, but may \
          still run: {}. Stop them. If a machine is off, name it, as in -stopped={first}",
@@ -213,8 +236,13 @@ mod tests {
 
     #[test]
     fn force_can_skip_a_rehearsal_that_does_not_start_but_not_one_that_fails() {
-        let no_server = RehearsalError::NoServer { last_line: "no space left".to_owned() };
-        assert_eq!(judge_failed_rehearsal(&no_server).unwrap().severity, Severity::Change);
+        let no_server = RehearsalError::NoServer {
+            last_line: "no space left".to_owned(),
+        };
+        assert_eq!(
+            judge_failed_rehearsal(&no_server).unwrap().severity,
+            Severity::Change
+        );
         let refusal = tribune_client::Error::refusal(400, b"a check lacks its node");
         let failure = judge_failed_rehearsal(&refusal.into()).unwrap_err();
         assert!(failure.text.unwrap().contains("a check lacks its node"));

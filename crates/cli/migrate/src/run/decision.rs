@@ -213,9 +213,17 @@ pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
 fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
     let running = facts.with(Liveness::Running);
     if facts.is_serving {
-        return if running.is_empty() { Step::Done } else { Step::Halt(Halt::BothRun(running)) };
+        return if running.is_empty() {
+            Step::Done
+        } else {
+            Step::Halt(Halt::BothRun(running))
+        };
     }
-    if progress.saved.as_ref().is_some_and(|saved| is_stale(saved, progress, facts)) {
+    if progress
+        .saved
+        .as_ref()
+        .is_some_and(|saved| is_stale(saved, progress, facts))
+    {
         return Step::Discard;
     }
     if let Some(name) = facts.with(Liveness::Unknown).pop() {
@@ -224,8 +232,14 @@ fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
     if running.is_empty() {
         return after_consul(facts, progress);
     }
-    let Some(raft) = &facts.raft else { return Step::Wait(Wait::NoAnswer) };
-    if let Some(name) = raft.voters.iter().find(|name| !facts.servers.contains_key(*name)) {
+    let Some(raft) = &facts.raft else {
+        return Step::Wait(Wait::NoAnswer);
+    };
+    if let Some(name) = raft
+        .voters
+        .iter()
+        .find(|name| !facts.servers.contains_key(*name))
+    {
         return Step::Halt(Halt::UnknownVoter(name.clone()));
     }
     if raft.is_sole_voter() {
@@ -240,7 +254,10 @@ fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
 
 fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
     let leader = progress.lead.as_ref().map(|lead| &lead.server);
-    facts.with(Liveness::Running).iter().any(|name| Some(name) != leader)
+    facts
+        .with(Liveness::Running)
+        .iter()
+        .any(|name| Some(name) != leader)
         || facts.raft.as_ref().is_some_and(|raft| {
             !progress.is_last_leader(raft)
                 || raft.commit_index != saved.commit_index
@@ -254,7 +271,10 @@ fn before_gap(
     progress: &Progress,
     followers: Vec<String>,
 ) -> Step {
-    let votes = 1 + followers.iter().filter(|name| raft.voters.contains(name)).count();
+    let votes = 1 + followers
+        .iter()
+        .filter(|name| raft.voters.contains(name))
+        .count();
     let quorum = raft.voters.len() / 2 + 1;
     if votes < quorum && progress.is_last_leader(raft) {
         return Step::StopFollowers(followers);
@@ -262,7 +282,9 @@ fn before_gap(
     if votes < quorum || !raft.is_leader {
         return Step::Wait(Wait::NoLeader);
     }
-    if let Some(name) = followers.iter().find(|name| votes > quorum || !raft.voters.contains(name))
+    if let Some(name) = followers
+        .iter()
+        .find(|name| votes > quorum || !raft.voters.contains(name))
     {
         return Step::StopSpare(name.clone());
     }
@@ -271,7 +293,11 @@ fn before_gap(
     }
     if !progress.is_last_leader(raft) {
         let (term, commit_index) = (raft.term, raft.commit_index);
-        return Step::RecordLead(Lead { server: raft.server.clone(), term, commit_index });
+        return Step::RecordLead(Lead {
+            server: raft.server.clone(),
+            term,
+            commit_index,
+        });
     }
     Step::StopFollowers(followers)
 }
@@ -304,7 +330,10 @@ fn after_consul(facts: &Facts, progress: &Progress) -> Step {
 
 impl Facts {
     pub fn with(&self, wanted: Liveness) -> Vec<String> {
-        let found = self.servers.iter().filter(|(_, liveness)| **liveness == wanted);
+        let found = self
+            .servers
+            .iter()
+            .filter(|(_, liveness)| **liveness == wanted);
         found.map(|(name, _)| name.clone()).collect()
     }
 

@@ -47,7 +47,11 @@ impl<'a> Driver<'a> {
         routes: Routes,
     ) -> Result<Driver<'a>, Failure> {
         let stops = Requests::new(flags.given("stop-command"), "stop");
-        let last_leader = journal.progress.lead.as_ref().map(|lead| lead.server.clone());
+        let last_leader = journal
+            .progress
+            .lead
+            .as_ref()
+            .map(|lead| lead.server.clone());
         Ok(Driver {
             directory,
             journal,
@@ -71,12 +75,18 @@ impl<'a> Driver<'a> {
                 failure.text.unwrap_or_default()
             )));
         }
-        console.line(&format!("The gap was {}.", seconds(since(self.journal.quorum_ms))));
+        console.line(&format!(
+            "The gap was {}.",
+            seconds(since(self.journal.quorum_ms))
+        ));
         self.journal.stopped_ms = Some(wall_ms());
         self.set_stage(Stage::Complete)?;
         self.stops.finish(console).await;
         let snapshot = self.directory.path(SNAPSHOT);
-        console.line(&format!("Consul's last data, with its secrets: {}", snapshot.display()));
+        console.line(&format!(
+            "Consul's last data, with its secrets: {}",
+            snapshot.display()
+        ));
         Ok(())
     }
 
@@ -98,11 +108,14 @@ impl<'a> Driver<'a> {
                 is_shown = false;
             }
             if !is_shown && (!matches!(step, Step::Wait(_)) || began.elapsed() > QUIET_TIME) {
-                self.describe(&step, &facts).iter().for_each(|line| console.line(line));
+                self.describe(&step, &facts)
+                    .iter()
+                    .for_each(|line| console.line(line));
                 is_shown = true;
             }
             self.stops.poll(console);
-            self.stops.forget_ended(|name| facts.servers.get(name) == Some(&Liveness::Stopped));
+            self.stops
+                .forget_ended(|name| facts.servers.get(name) == Some(&Liveness::Stopped));
             let is_last = matches!(step, Step::Serve | Step::Done);
             self.take(console, step, &facts).await?;
             if is_last {
@@ -124,10 +137,17 @@ impl<'a> Driver<'a> {
         };
         let (running, stopped) = (facts.with(Liveness::Running), facts.with(Liveness::Stopped));
         self.announced.retain(|name| stopped.contains(name));
-        facts.lingering.extend(stopped.into_iter().filter(|name| !self.announced.contains(name)));
+        facts.lingering.extend(
+            stopped
+                .into_iter()
+                .filter(|name| !self.announced.contains(name)),
+        );
         if !running.is_empty() {
             let state = self.leader.state(&self.journal.servers, &running).await;
-            self.trouble = state.as_ref().err().and_then(|failure| failure.text.clone());
+            self.trouble = state
+                .as_ref()
+                .err()
+                .and_then(|failure| failure.text.clone());
             facts.raft = state.ok();
         }
         Ok(facts)
@@ -164,7 +184,10 @@ impl<'a> Driver<'a> {
             Step::StopLeader(name) => {
                 let saved = self.journal.progress.saved.clone();
                 if let Some(saved) = saved.filter(|saved| !saved.is_verified) {
-                    self.set_saved(Some(Saved { is_verified: true, ..saved }))?;
+                    self.set_saved(Some(Saved {
+                        is_verified: true,
+                        ..saved
+                    }))?;
                 }
                 self.trusts_snapshot = true;
                 self.stop(console, &[name])
@@ -181,7 +204,11 @@ impl<'a> Driver<'a> {
     }
 
     fn stop(&mut self, console: &mut Console, names: &[String]) -> Result<(), Failure> {
-        let mut chosen = self.journal.servers.iter().filter(|(name, _)| names.contains(name));
+        let mut chosen = self
+            .journal
+            .servers
+            .iter()
+            .filter(|(name, _)| names.contains(name));
         chosen.try_for_each(|(name, address)| self.stops.ask(console, name, *address))
     }
 
@@ -199,13 +226,19 @@ impl<'a> Driver<'a> {
     }
 
     async fn restore(&mut self) -> Result<(), Failure> {
-        let (Some(saved), Some(archive)) =
-            (self.journal.progress.saved.clone(), self.directory.read(SNAPSHOT)?)
-        else {
+        let (Some(saved), Some(archive)) = (
+            self.journal.progress.saved.clone(),
+            self.directory.read(SNAPSHOT)?,
+        ) else {
             return self.set_saved(None);
         };
-        self.tribune.restore(archive.into(), saved.last_log_index).await?;
-        self.set_saved(Some(Saved { is_restored: true, ..saved }))
+        self.tribune
+            .restore(archive.into(), saved.last_log_index)
+            .await?;
+        self.set_saved(Some(Saved {
+            is_restored: true,
+            ..saved
+        }))
     }
 
     fn set_stage(&mut self, stage: Stage) -> Result<(), Failure> {
@@ -227,10 +260,16 @@ impl<'a> Driver<'a> {
                 "Get ready: writes fail from the next stop until you have stopped {leader} too"
             ),
             Step::StopFollowers(names) => {
-                format!("Stopping the last follower, which begins the gap: {}", listed(names))
+                format!(
+                    "Stopping the last follower, which begins the gap: {}",
+                    listed(names)
+                )
             }
             Step::Save(saved) => {
-                format!("Saving a snapshot of {leader} at index {}", saved.commit_index)
+                format!(
+                    "Saving a snapshot of {leader} at index {}",
+                    saved.commit_index
+                )
             }
             Step::Discard => "Discarding the snapshot: Consul may have newer data".to_owned(),
             Step::Restore => "Restoring it into Tribune".to_owned(),
@@ -242,7 +281,11 @@ impl<'a> Driver<'a> {
     }
 
     fn overdue(&self, step: &Step) -> String {
-        let trouble = self.trouble.as_ref().map(|why| format!(". {why}")).unwrap_or_default();
+        let trouble = self
+            .trouble
+            .as_ref()
+            .map(|why| format!(". {why}"))
+            .unwrap_or_default();
         match step {
             Step::StopSpare(name) | Step::StopLeader(name) => format!("{name} is still running"),
             Step::StopFollowers(names) => format!("{} is still running", listed(names)),

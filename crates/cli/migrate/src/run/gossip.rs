@@ -23,7 +23,9 @@ pub(super) async fn check(
     new_servers: &Servers,
     apis: &ServerApis,
 ) -> Result<Vec<Finding>, Failure> {
-    let tests = new_servers.keys().map(|name| test_server(consul_leader, apis.get(name)));
+    let tests = new_servers
+        .keys()
+        .map(|name| test_server(consul_leader, apis.get(name)));
     let results = join_all(tests).await;
     let mut found = Vec::new();
     let mut untested = Vec::new();
@@ -48,7 +50,9 @@ pub(super) async fn check(
 }
 
 async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<TestResult, Failure> {
-    let Some(api) = api else { return Ok(TestResult::Untested) };
+    let Some(api) = api else {
+        return Ok(TestResult::Untested);
+    };
     let alive_before = count_alive(consul_leader).await?;
     let is_decided = |replies: Replies| match replies {
         Replies::WithKeys(count) => count >= alive_before,
@@ -62,7 +66,10 @@ async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<Tes
     if replies >= alive {
         return Ok(TestResult::AllAnswer);
     }
-    Ok(TestResult::SomeAreSilent { silent: alive - replies, alive })
+    Ok(TestResult::SomeAreSilent {
+        silent: alive - replies,
+        alive,
+    })
 }
 
 /// Asks Consul, because a new server may already have given up on members that cannot reach it.

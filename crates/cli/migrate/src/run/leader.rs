@@ -21,12 +21,18 @@ pub(super) struct Leader {
 
 impl Leader {
     pub fn new(routes: Routes, last_known: Option<String>) -> Leader {
-        Leader { routes, name: last_known, client: None }
+        Leader {
+            routes,
+            name: last_known,
+            client: None,
+        }
     }
 
     /// Of the server whose state was read last.
     pub fn client(&self) -> Result<&Client, Failure> {
-        self.client.as_ref().ok_or_else(|| Failure::text("Consul's leader does not answer"))
+        self.client
+            .as_ref()
+            .ok_or_else(|| Failure::text("Consul's leader does not answer"))
     }
 
     pub async fn state(
@@ -43,13 +49,19 @@ impl Leader {
             (self.name, self.client) = (None, None);
         }
         let info = info?;
-        let named = info.stats.consul.get("leader_addr").and_then(|text| name_at(servers, text));
+        let named = info
+            .stats
+            .consul
+            .get("leader_addr")
+            .and_then(|text| name_at(servers, text));
         if let Some(other) = named.filter(|other| *other != name && running.contains(other)) {
             (self.name, self.client) = (Some(other.clone()), None);
             return Err(Failure::text(format!("{other} has become the leader")));
         }
         raft_state(&info, servers).ok_or_else(|| {
-            Failure::text(format!("The Raft statistics of {name} have an unknown form"))
+            Failure::text(format!(
+                "The Raft statistics of {name} have an unknown form"
+            ))
         })
     }
 
@@ -83,7 +95,10 @@ impl Leader {
 
 fn name_at(servers: &Servers, address: &str) -> Option<String> {
     let address: SocketAddr = address.parse().ok()?;
-    servers.iter().find(|(_, known)| **known == address).map(|(name, _)| name.clone())
+    servers
+        .iter()
+        .find(|(_, known)| **known == address)
+        .map(|(name, _)| name.clone())
 }
 
 fn raft_state(info: &AgentInfo, servers: &Servers) -> Option<RaftState> {
@@ -91,10 +106,14 @@ fn raft_state(info: &AgentInfo, servers: &Servers) -> Option<RaftState> {
     let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
     // [{Suffrage:Voter ID:493e85f7 Address:10.0.0.1:8300} {Suffrage:Nonvoter ...}]
     let entries = stats.get("latest_configuration")?.split(['{', '}']);
-    let voters = entries.filter(|entry| entry.contains("Suffrage:Voter")).map(|entry| {
-        let address = entry.split(' ').find_map(|word| word.strip_prefix("Address:"))?;
-        Some(name_at(servers, address).unwrap_or_else(|| address.to_owned()))
-    });
+    let voters = entries
+        .filter(|entry| entry.contains("Suffrage:Voter"))
+        .map(|entry| {
+            let address = entry
+                .split(' ')
+                .find_map(|word| word.strip_prefix("Address:"))?;
+            Some(name_at(servers, address).unwrap_or_else(|| address.to_owned()))
+        });
     let commit_index = number("commit_index")?;
     Some(RaftState {
         server: info.config.node_name.clone(),
@@ -104,7 +123,9 @@ fn raft_state(info: &AgentInfo, servers: &Servers) -> Option<RaftState> {
         last_log_index: number("last_log_index")?.max(commit_index),
         commit_index,
         is_applied: number("applied_index")? >= commit_index && number("fsm_pending")? == 0,
-        voters: voters.collect::<Option<Vec<_>>>().filter(|voters| !voters.is_empty())?,
+        voters: voters
+            .collect::<Option<Vec<_>>>()
+            .filter(|voters| !voters.is_empty())?,
     })
 }
 
@@ -125,7 +146,10 @@ mod tests {
         let servers = Servers::from([("a".to_owned(), "10.0.0.1:8300".parse().unwrap())]);
         let state = raft_state(&info, &servers).unwrap();
         assert_eq!(state.voters, ["a", "10.0.0.3:8300"]);
-        assert_eq!((state.is_leader, state.is_applied, state.last_log_index), (false, false, 18));
+        assert_eq!(
+            (state.is_leader, state.is_applied, state.last_log_index),
+            (false, false, 18)
+        );
         info.stats.raft.remove("fsm_pending");
         assert_eq!(raft_state(&info, &servers), None);
     }

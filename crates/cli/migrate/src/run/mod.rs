@@ -54,7 +54,10 @@ If it is interrupted, run it again to continue, or add -undo.
     flags: &[
         agents::FLAG,
         directory::FLAG,
-        Flag::bool("force", "Move although the checks list something to change first."),
+        Flag::bool(
+            "force",
+            "Move although the checks list something to change first.",
+        ),
         servers::ADDRESS_FLAG,
         Flag::text(
             "start-command",
@@ -68,7 +71,10 @@ If it is interrupted, run it again to continue, or add -undo.
             "trust-snapshot",
             "Continue with the saved snapshot: no Consul server has run since the interruption.",
         ),
-        Flag::bool("undo", "Give up an unfinished move, and start Consul's servers again."),
+        Flag::bool(
+            "undo",
+            "Give up an unfinished move, and start Consul's servers again.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
@@ -77,27 +83,45 @@ If it is interrupted, run it again to continue, or add -undo.
 /// The data directory that Consul's leader had before the last move.
 pub(crate) fn old_data_dir(directory: &Directory) -> Result<Option<String>, Failure> {
     let journal = directory.load::<Journal>(JOURNAL)?;
-    Ok(journal.map(|journal| journal.data_dir).filter(|path| !path.is_empty()))
+    Ok(journal
+        .map(|journal| journal.data_dir)
+        .filter(|path| !path.is_empty()))
 }
 
 /// Consul's servers before the last move.
 pub(crate) fn old_servers(directory: &Directory) -> Result<Servers, Failure> {
-    Ok(directory.load::<Journal>(JOURNAL)?.unwrap_or_default().servers)
+    Ok(directory
+        .load::<Journal>(JOURNAL)?
+        .unwrap_or_default()
+        .servers)
 }
 
 /// The gossip addresses that Consul's servers had before the last move.
 pub(crate) fn old_gossip_addresses(directory: &Directory) -> Result<Vec<SocketAddr>, Failure> {
-    Ok(directory.load::<Journal>(JOURNAL)?.unwrap_or_default().gossip_addresses)
+    Ok(directory
+        .load::<Journal>(JOURNAL)?
+        .unwrap_or_default()
+        .gossip_addresses)
 }
 
 pub(crate) fn last_stop_ms(directory: &Directory) -> Result<Option<u64>, Failure> {
-    Ok(directory.load::<Journal>(JOURNAL)?.and_then(|journal| journal.stopped_ms))
+    Ok(directory
+        .load::<Journal>(JOURNAL)?
+        .and_then(|journal| journal.stopped_ms))
 }
 
 /// For when Consul's servers may have been in the pool again.
 pub(crate) fn forget_last_stop(directory: &Directory) -> Result<(), Failure> {
-    let Some(journal) = directory.load::<Journal>(JOURNAL)? else { return Ok(()) };
-    directory.store(JOURNAL, &Journal { stopped_ms: None, ..journal })
+    let Some(journal) = directory.load::<Journal>(JOURNAL)? else {
+        return Ok(());
+    };
+    directory.store(
+        JOURNAL,
+        &Journal {
+            stopped_ms: None,
+            ..journal
+        },
+    )
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -112,7 +136,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         let report = tribune.report().await?;
         if !report.has_leader {
-            return Err(Failure::text("Tribune has no leader. Start all of its servers"));
+            return Err(Failure::text(
+                "Tribune has no leader. Start all of its servers",
+            ));
         }
         if report.mode == Mode::Serving {
             require_finished_move(&report).await?;
@@ -126,15 +152,21 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             console.line("Continuing the move");
         } else {
             console.line("Checking both clusters");
-            let checks =
-                Checks { flags, directory: &directory, tribune: &tribune, routes: &routes };
+            let checks = Checks {
+                flags,
+                directory: &directory,
+                tribune: &tribune,
+                routes: &routes,
+            };
             journal = checks.run(console).await?;
             crate::back::forget_if_joined(&directory, &routes.entry).await?;
             directory.store(JOURNAL, &journal)?;
         }
         let tribune = tribune.with_retries(crate::timeout(flags, false)?);
         let entry = routes.entry.clone();
-        Driver::new(flags, &directory, journal, &tribune, routes)?.run(console).await?;
+        Driver::new(flags, &directory, journal, &tribune, routes)?
+            .run(console)
+            .await?;
         await_agents(console, flags, &directory, &tribune, &entry).await?;
         console.line("Tribune's servers serve the datacenter. Keep Consul's servers stopped.");
         Ok(())
@@ -152,7 +184,9 @@ async fn has_stopped_servers(journal: &Journal, report: &ModeReport) -> bool {
         Stage::Switching => true,
         Stage::UnderWay => {
             let probed = servers::probe(&journal.servers, &[]).await;
-            probed.values().any(|liveness| *liveness != Liveness::Running)
+            probed
+                .values()
+                .any(|liveness| *liveness != Liveness::Running)
         }
     }
 }
@@ -175,13 +209,21 @@ async fn await_agents(
         return Ok(());
     }
     // An agent that fails from now on is no longer a failure of the move.
-    directory.store(JOURNAL, &Journal { agents: Vec::new(), ..journal })
+    directory.store(
+        JOURNAL,
+        &Journal {
+            agents: Vec::new(),
+            ..journal
+        },
+    )
 }
 
 /// Fails unless a move has made Tribune serve.
 async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     let servers = servers::probe(&servers::alive_in_pool(report), &[]).await;
-    let alive = servers.into_iter().filter(|(_, liveness)| *liveness != Liveness::Stopped);
+    let alive = servers
+        .into_iter()
+        .filter(|(_, liveness)| *liveness != Liveness::Stopped);
     let alive = Vec::from_iter(alive.map(|(name, _)| name));
     if !alive.is_empty() {
         return Err(Failure::text(Halt::BothRun(alive).to_string()));
@@ -201,7 +243,10 @@ async fn undo(
     routes: &Routes,
 ) -> Result<(), Failure> {
     let report = tribune.report().await;
-    if let Err(Failure { text: Some(why), .. }) = &report {
+    if let Err(Failure {
+        text: Some(why), ..
+    }) = &report
+    {
         console.error(why);
     }
     decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
@@ -211,9 +256,13 @@ async fn undo(
         return Err(Failure::text(Halt::HasServed.to_string()));
     }
     if journal.stage == Stage::Idle {
-        consul::confirm_leader(&routes.entry).await.map_err(|error| {
-            Failure::text(format!("Consul does not confirm a leader: {error}. {NO_JOURNAL}"))
-        })?;
+        consul::confirm_leader(&routes.entry)
+            .await
+            .map_err(|error| {
+                Failure::text(format!(
+                    "Consul does not confirm a leader: {error}. {NO_JOURNAL}"
+                ))
+            })?;
         console.line("There is nothing to undo: no move is under way in this directory.");
         return Ok(());
     }
@@ -227,7 +276,10 @@ async fn undo(
     let is_started =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {
-        let why = match starts.ask_for_rest(console, &journal.servers, &[], is_started).await? {
+        let why = match starts
+            .ask_for_rest(console, &journal.servers, &[], is_started)
+            .await?
+        {
             Some(names) => format!("these servers do not run: {names}"),
             None => match consul::confirm_leader(&routes.entry).await {
                 Ok(()) => break,

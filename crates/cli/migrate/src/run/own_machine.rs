@@ -39,7 +39,11 @@ pub(super) async fn blocked_ports(
 /// Binding the address would prove nothing, since some machines let programs bind any address. But
 /// only an own address is its own source. Connecting a UDP socket sends no packet.
 fn is_of_this_machine(address: SocketAddr) -> bool {
-    let wildcard = if address.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0_u8; 16]) };
+    let wildcard = if address.is_ipv4() {
+        IpAddr::from([0; 4])
+    } else {
+        IpAddr::from([0_u8; 16])
+    };
     let source = UdpSocket::bind((wildcard, 0)).and_then(|socket| {
         socket.connect(address)?;
         socket.local_addr()
@@ -48,7 +52,11 @@ fn is_of_this_machine(address: SocketAddr) -> bool {
 }
 
 async fn connect(source: IpAddr, server: SocketAddr) -> std::io::Result<()> {
-    let socket = if source.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let socket = if source.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
     socket.bind(SocketAddr::new(source, 0))?;
     socket.connect(server).await.map(drop)
 }
@@ -72,6 +80,9 @@ mod tests {
             ("t2".to_owned(), closed),
         ]);
         let source = IpAddr::from([127, 0, 0, 1]);
-        assert_eq!(blocked_ports(&agent, source, &servers).await, Some(vec![closed]));
+        assert_eq!(
+            blocked_ports(&agent, source, &servers).await,
+            Some(vec![closed])
+        );
     }
 }

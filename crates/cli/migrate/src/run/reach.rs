@@ -70,10 +70,19 @@ enum JoinResult {
 }
 
 pub(super) fn ports(new_servers: &Servers, pool: &[Member]) -> Ports {
-    let mut ports: Ports =
-        new_servers.iter().map(|(name, address)| (*address, name.clone())).collect();
-    for member in pool.iter().filter(|member| new_servers.contains_key(&member.name)) {
-        ports.extend(member.gossip_address().map(|address| (address, member.name.clone())));
+    let mut ports: Ports = new_servers
+        .iter()
+        .map(|(name, address)| (*address, name.clone()))
+        .collect();
+    for member in pool
+        .iter()
+        .filter(|member| new_servers.contains_key(&member.name))
+    {
+        ports.extend(
+            member
+                .gossip_address()
+                .map(|address| (address, member.name.clone())),
+        );
     }
     ports
 }
@@ -91,9 +100,14 @@ impl PortTests {
         let by_agents = join_all(tests).await.into_iter().collect();
         if let Some(leader) = acl_leader {
             let cannot = "Cannot delete the temporary tokens of this command from Consul";
-            temporary_tokens::delete_all(leader).await.map_err(failed(cannot))?;
+            temporary_tokens::delete_all(leader)
+                .await
+                .map_err(failed(cannot))?;
         }
-        Ok(PortTests { by_agents, ..PortTests::default() })
+        Ok(PortTests {
+            by_agents,
+            ..PortTests::default()
+        })
     }
 
     /// Adds a test for each of the agents that run on this machine.
@@ -159,8 +173,12 @@ impl PortTests {
     }
 
     fn is_blocked(&self, agent: &str, port: &SocketAddr) -> bool {
-        self.test_of(agent).is_some_and(|test| test.blocked.contains(port))
-            || self.by_this_command.get(agent).is_some_and(|blocked| blocked.contains(port))
+        self.test_of(agent)
+            .is_some_and(|test| test.blocked.contains(port))
+            || self
+                .by_this_command
+                .get(agent)
+                .is_some_and(|blocked| blocked.contains(port))
     }
 
     /// Returns an addition for a message, which is empty if no test has failed.
@@ -188,12 +206,19 @@ async fn try_agent(
         return Err(Untried::OtherAgent(info.config.node_name));
     }
     let bind_ip = info.debug_config.bind_ip();
-    let joins = ports.keys().map(async |port| (*port, join(&api, *port).await));
-    let mut test = PortTest { bind_ip, ..PortTest::default() };
+    let joins = ports
+        .keys()
+        .map(async |port| (*port, join(&api, *port).await));
+    let mut test = PortTest {
+        bind_ip,
+        ..PortTest::default()
+    };
     for (port, result) in join_all(joins).await {
         match result? {
             JoinResult::Blocked => test.blocked.push(port),
-            JoinResult::Connected { source: Some(source) } => {
+            JoinResult::Connected {
+                source: Some(source),
+            } => {
                 test.has_other_source |= bind_ip.is_some_and(|bind_ip| bind_ip != source);
             }
             JoinResult::Connected { source: None } => {}
@@ -219,7 +244,11 @@ async fn with_own_token(name: &str, api: &Client, leader: &Client) -> Result<Cli
 }
 
 async fn join(api: &Client, port: SocketAddr) -> Result<JoinResult, Error> {
-    match api.put(&format!("/v1/agent/join/{port}"), "").timeout(JOIN_TIME_MAX).await {
+    match api
+        .put(&format!("/v1/agent/join/{port}"), "")
+        .timeout(JOIN_TIME_MAX)
+        .await
+    {
         Ok(_) => Ok(JoinResult::Connected { source: None }),
         Err(error) => result_in(&error).ok_or(error),
     }
@@ -227,13 +256,19 @@ async fn join(api: &Client, port: SocketAddr) -> Result<JoinResult, Error> {
 
 /// Returns None if the error does not tell whether the agent had a connection.
 fn result_in(error: &Error) -> Option<JoinResult> {
-    let Error::Status { status: 500, body } = error else { return None };
+    let Error::Status { status: 500, body } = error else {
+        return None;
+    };
     let (_, cause) = body.split_once("Failed to join")?;
     if cause.contains("dial tcp") {
         return Some(JoinResult::Blocked);
     }
-    let had_connection = ["read tcp", "write tcp", "EOF"].iter().any(|sign| cause.contains(sign));
-    had_connection.then(|| JoinResult::Connected { source: source_in(cause) })
+    let had_connection = ["read tcp", "write tcp", "EOF"]
+        .iter()
+        .any(|sign| cause.contains(sign));
+    had_connection.then(|| JoinResult::Connected {
+        source: source_in(cause),
+    })
 }
 
 /// An error names a connection as `10.0.0.1:40000->10.0.0.9:8300`.
@@ -266,32 +301,66 @@ mod tests {
     }
 
     fn by_agents(tests: Vec<PortTest>) -> PortTests {
-        let named = ["a", "b"].map(String::from).into_iter().zip(tests.into_iter().map(Ok));
-        PortTests { by_agents: named.collect(), ..PortTests::default() }
+        let named = ["a", "b"]
+            .map(String::from)
+            .into_iter()
+            .zip(tests.into_iter().map(Ok));
+        PortTests {
+            by_agents: named.collect(),
+            ..PortTests::default()
+        }
     }
 
     #[test]
     fn the_error_of_a_join_tells_whether_the_agent_had_a_connection() {
-        let connected = |source: &str| Some(JoinResult::Connected { source: source.parse().ok() });
+        let connected = |source: &str| {
+            Some(JoinResult::Connected {
+                source: source.parse().ok(),
+            })
+        };
         for (status, body, expected) in [
-            (500, "* Failed to join ::9: read tcp [::1]:1->[::9]:8300: reset", connected("::1")),
+            (
+                500,
+                "* Failed to join ::9: read tcp [::1]:1->[::9]:8300: reset",
+                connected("::1"),
+            ),
             (500, "* Failed to join 10.0.0.9: EOF", connected("")),
-            (500, "* Failed to join x: dial tcp x:8300: i/o timeout", Some(JoinResult::Blocked)),
+            (
+                500,
+                "* Failed to join x: dial tcp x:8300: i/o timeout",
+                Some(JoinResult::Blocked),
+            ),
             (500, "rpc error making call: EOF", None),
             (403, "Permission denied", None),
         ] {
-            assert_eq!(result_in(&Error::refusal(status, body.as_bytes())), expected, "{body}");
+            assert_eq!(
+                result_in(&Error::refusal(status, body.as_bytes())),
+                expected,
+                "{body}"
+            );
         }
     }
 
     #[test]
     fn a_blocked_agent_is_an_obstacle_and_an_untried_one_is_named() {
         let open = PortTest::default;
-        let blocked = PortTest { blocked: vec![port()], ..open() };
-        let rerouted = PortTest { has_other_source: true, ..open() };
+        let blocked = PortTest {
+            blocked: vec![port()],
+            ..open()
+        };
+        let rerouted = PortTest {
+            has_other_source: true,
+            ..open()
+        };
         assert_eq!(severities(&by_agents(vec![open(), open()]), false), []);
-        assert_eq!(severities(&by_agents(vec![open(), blocked]), false), [Change]);
-        assert_eq!(severities(&by_agents(vec![open(), rerouted]), false), [Unchecked]);
+        assert_eq!(
+            severities(&by_agents(vec![open(), blocked]), false),
+            [Change]
+        );
+        assert_eq!(
+            severities(&by_agents(vec![open(), rerouted]), false),
+            [Unchecked]
+        );
         assert_eq!(severities(&by_agents(vec![open()]), true), [Unchecked]);
     }
 
@@ -317,7 +386,10 @@ mod tests {
         let closed = not_listening.local_addr().unwrap();
         let servers = Servers::from([("t1".to_owned(), closed)]);
         let binds_all = PortTest::default();
-        let binds_one = PortTest { bind_ip: Some([127, 0, 0, 1].into()), ..PortTest::default() };
+        let binds_one = PortTest {
+            bind_ip: Some([127, 0, 0, 1].into()),
+            ..PortTest::default()
+        };
         for (mut tests, is_blocked) in [
             (by_agents(vec![binds_all]), false),
             (by_agents(vec![binds_one]), true),
@@ -336,12 +408,17 @@ mod tests {
         ]);
         let pool: Vec<Member> = decode::answer(&pool).unwrap();
         let ports = ports(&[("t1".to_owned(), port())].into(), &pool);
-        assert_eq!(ports.keys().map(SocketAddr::port).collect::<Vec<_>>(), [8300, 8301]);
+        assert_eq!(
+            ports.keys().map(SocketAddr::port).collect::<Vec<_>>(),
+            [8300, 8301]
+        );
     }
 
     #[tokio::test]
     async fn the_api_of_another_agent_is_not_tested() {
-        let api = client(agent(json!({ "/v1/agent/self": { "Config": { "NodeName": "b" } } })));
+        let api = client(agent(
+            json!({ "/v1/agent/self": { "Config": { "NodeName": "b" } } }),
+        ));
         let test = try_agent("a", &api, &Ports::new(), None).await;
         assert!(matches!(test, Err(Untried::OtherAgent(name)) if name == "b"));
     }

@@ -70,7 +70,9 @@ impl TemporaryPolicy {
     pub async fn create_token(&self, leader: &Client) -> Result<Token, Error> {
         let token = NewToken {
             description: DESCRIPTION,
-            policies: [PolicyLink { id: self.id.clone() }],
+            policies: [PolicyLink {
+                id: self.id.clone(),
+            }],
             expiration_ttl: TOKEN_TTL,
         };
         let created: CreatedToken = create(leader, "/v1/acl/token", &token).await?;
@@ -84,21 +86,38 @@ async fn create<T: DeserializeOwned>(
     request: &impl Serialize,
 ) -> Result<T, Error> {
     let body = serde_json::to_vec(request).map_err(|why| Error::Invalid(why.to_string()))?;
-    consul::decode(path, &leader.put(path, body).timeout(ANSWER_TIME_MAX).await?)
+    consul::decode(
+        path,
+        &leader.put(path, body).timeout(ANSWER_TIME_MAX).await?,
+    )
 }
 
 /// Deletes the tokens and policies of this run, and of earlier ones.
 pub(super) async fn delete_all(leader: &Client) -> Result<(), Error> {
     let policies: Vec<TemporaryPolicy> = consul::get(leader, "/v1/acl/policies").await?;
-    for policy in policies.iter().filter(|policy| policy.name.starts_with(POLICY_PREFIX)) {
+    for policy in policies
+        .iter()
+        .filter(|policy| policy.name.starts_with(POLICY_PREFIX))
+    {
         let path = format!("/v1/acl/tokens?policy={}", policy.id);
         let tokens: Option<Vec<ListedToken>> = consul::get(leader, &path).await?;
         let tokens = tokens.unwrap_or_default();
         // An operator may have linked the policy to a token of their own.
-        for token in tokens.iter().filter(|token| token.description == DESCRIPTION) {
-            leader.acl().delete_token(&token.accessor).timeout(ANSWER_TIME_MAX).await?;
+        for token in tokens
+            .iter()
+            .filter(|token| token.description == DESCRIPTION)
+        {
+            leader
+                .acl()
+                .delete_token(&token.accessor)
+                .timeout(ANSWER_TIME_MAX)
+                .await?;
         }
-        leader.acl().delete_policy(&policy.id).timeout(ANSWER_TIME_MAX).await?;
+        leader
+            .acl()
+            .delete_policy(&policy.id)
+            .timeout(ANSWER_TIME_MAX)
+            .await?;
     }
     Ok(())
 }

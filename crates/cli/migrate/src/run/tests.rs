@@ -30,7 +30,10 @@ fn facts(servers: &str, voters: &str) -> Facts {
         voters: names(voters),
     };
     Facts {
-        servers: names("abcde").into_iter().zip(servers.chars().map(liveness)).collect(),
+        servers: names("abcde")
+            .into_iter()
+            .zip(servers.chars().map(liveness))
+            .collect(),
         raft: servers.starts_with('+').then_some(raft),
         restored_index: Some(21),
         is_snapshot_trusted: true,
@@ -48,57 +51,160 @@ fn frozen(change: fn(&mut RaftState)) -> Facts {
 #[test]
 fn each_situation_has_its_step() {
     let a = || "a".to_owned();
-    let lead = Lead { server: a(), term: 2, commit_index: 20 };
-    let snapshot =
-        Saved { commit_index: 20, last_log_index: 21, is_restored: false, is_verified: false };
-    let with = |saved| Progress { lead: Some(lead.clone()), saved };
-    let (new, led, saved) = (Progress::default(), with(None), with(Some(snapshot.clone())));
-    let restored = with(Some(Saved { is_restored: true, ..snapshot }));
-    let verified = with(Some(Saved { is_restored: true, is_verified: true, ..snapshot }));
+    let lead = Lead {
+        server: a(),
+        term: 2,
+        commit_index: 20,
+    };
+    let snapshot = Saved {
+        commit_index: 20,
+        last_log_index: 21,
+        is_restored: false,
+        is_verified: false,
+    };
+    let with = |saved| Progress {
+        lead: Some(lead.clone()),
+        saved,
+    };
+    let (new, led, saved) = (
+        Progress::default(),
+        with(None),
+        with(Some(snapshot.clone())),
+    );
+    let restored = with(Some(Saved {
+        is_restored: true,
+        ..snapshot
+    }));
+    let verified = with(Some(Saved {
+        is_restored: true,
+        is_verified: true,
+        ..snapshot
+    }));
     let (two, gone) = (facts("+-+", "abc"), facts("---", ""));
-    let leaderless = |facts| Facts { has_tribune_leader: false, ..facts };
+    let leaderless = |facts| Facts {
+        has_tribune_leader: false,
+        ..facts
+    };
     let table = [
-        (leaderless(two.clone()), &led, Step::Wait(Wait::NoTribuneLeader)),
-        (leaderless(frozen(|_| {})), &restored, Step::Wait(Wait::NoTribuneLeader)),
+        (
+            leaderless(two.clone()),
+            &led,
+            Step::Wait(Wait::NoTribuneLeader),
+        ),
+        (
+            leaderless(frozen(|_| {})),
+            &restored,
+            Step::Wait(Wait::NoTribuneLeader),
+        ),
         (facts("+++", "abc"), &new, Step::StopSpare("b".into())),
         (facts("+++", "ab"), &new, Step::StopSpare("c".into())),
-        (facts("++", "abc"), &new, Step::Halt(Halt::UnknownVoter("c".into()))),
+        (
+            facts("++", "abc"),
+            &new,
+            Step::Halt(Halt::UnknownVoter("c".into())),
+        ),
         (facts("+", "a"), &new, Step::Halt(Halt::SoleVoter(a()))),
-        (facts("+?+", "abc"), &led, Step::Wait(Wait::Silent("b".into()))),
-        (Facts { lingering: names("b"), ..two.clone() }, &new, Step::Announce(names("b"))),
-        (Facts { raft: None, ..two.clone() }, &led, Step::Wait(Wait::NoAnswer)),
+        (
+            facts("+?+", "abc"),
+            &led,
+            Step::Wait(Wait::Silent("b".into())),
+        ),
+        (
+            Facts {
+                lingering: names("b"),
+                ..two.clone()
+            },
+            &new,
+            Step::Announce(names("b")),
+        ),
+        (
+            Facts {
+                raft: None,
+                ..two.clone()
+            },
+            &led,
+            Step::Wait(Wait::NoAnswer),
+        ),
         (two.clone(), &new, Step::RecordLead(lead.clone())),
         (two.clone(), &led, Step::StopFollowers(names("c"))),
-        (facts("+--++", "abcde"), &led, Step::StopFollowers(names("de"))),
+        (
+            facts("+--++", "abcde"),
+            &led,
+            Step::StopFollowers(names("de")),
+        ),
         (facts("+--++", "ade"), &led, Step::StopSpare("d".into())),
-        (facts("+---+", "abcde"), &led, Step::StopFollowers(names("e"))),
+        (
+            facts("+---+", "abcde"),
+            &led,
+            Step::StopFollowers(names("e")),
+        ),
         (facts("+---+", "abcde"), &new, Step::Wait(Wait::NoLeader)),
         (facts("+--", "a"), &led, Step::Halt(Halt::SoleVoter(a()))),
         (frozen(|_| {}), &new, Step::Halt(Halt::NotLastLeader(a()))),
-        (frozen(|raft| raft.last_log_term = 3), &led, Step::Halt(Halt::NotLastLeader(a()))),
-        (frozen(|raft| raft.commit_index = 0), &led, Step::Halt(Halt::NotLastLeader(a()))),
-        (frozen(|raft| raft.is_applied = false), &led, Step::Wait(Wait::Applying)),
+        (
+            frozen(|raft| raft.last_log_term = 3),
+            &led,
+            Step::Halt(Halt::NotLastLeader(a())),
+        ),
+        (
+            frozen(|raft| raft.commit_index = 0),
+            &led,
+            Step::Halt(Halt::NotLastLeader(a())),
+        ),
+        (
+            frozen(|raft| raft.is_applied = false),
+            &led,
+            Step::Wait(Wait::Applying),
+        ),
         (
             frozen(|raft| (raft.is_leader, raft.term) = (false, 9)),
             &led,
             Step::Save(snapshot.clone()),
         ),
         (frozen(|_| {}), &saved, Step::Restore),
-        (frozen(|raft| raft.commit_index = 21), &restored, Step::Discard),
-        (Facts { restored_index: None, ..frozen(|_| {}) }, &restored, Step::Restore),
+        (
+            frozen(|raft| raft.commit_index = 21),
+            &restored,
+            Step::Discard,
+        ),
+        (
+            Facts {
+                restored_index: None,
+                ..frozen(|_| {})
+            },
+            &restored,
+            Step::Restore,
+        ),
         (frozen(|_| {}), &restored, Step::StopLeader(a())),
         (two.clone(), &verified, Step::Discard),
         (facts("-+-", ""), &verified, Step::Discard),
         (facts("?--", ""), &verified, Step::Wait(Wait::Silent(a()))),
         (gone.clone(), &restored, Step::Halt(Halt::NoSnapshot)),
         (
-            Facts { is_snapshot_trusted: false, ..gone.clone() },
+            Facts {
+                is_snapshot_trusted: false,
+                ..gone.clone()
+            },
             &verified,
             Step::Halt(Halt::UnwatchedSnapshot),
         ),
         (gone.clone(), &verified, Step::Serve),
-        (Facts { is_serving: true, ..gone }, &verified, Step::Done),
-        (Facts { is_serving: true, ..two }, &new, Step::Halt(Halt::BothRun(names("ac")))),
+        (
+            Facts {
+                is_serving: true,
+                ..gone
+            },
+            &verified,
+            Step::Done,
+        ),
+        (
+            Facts {
+                is_serving: true,
+                ..two
+            },
+            &new,
+            Step::Halt(Halt::BothRun(names("ac"))),
+        ),
     ];
     for (row, (facts, progress, step)) in table.into_iter().enumerate() {
         assert_eq!(next(&facts, progress), step, "row {row}");
@@ -108,19 +214,44 @@ fn each_situation_has_its_step() {
 #[test]
 fn an_undo_needs_tribunes_leader_once_it_was_asked_to_serve() {
     let report = |mode, index, has_leader| {
-        Some(ModeReport { mode, index, has_leader, ..Default::default() })
+        Some(ModeReport {
+            mode,
+            index,
+            has_leader,
+            ..Default::default()
+        })
     };
     for (stage, report, expected) in [
         (Stage::UnderWay, None, Ok(())),
         (Stage::UnderWay, report(Mode::Serving, 0, false), Ok(())),
-        (Stage::UnderWay, report(Mode::Serving, 9, false), Err(Halt::HasServed)),
-        (Stage::UnderWay, report(Mode::Withdrawn, 9, true), Err(Halt::HasServed)),
+        (
+            Stage::UnderWay,
+            report(Mode::Serving, 9, false),
+            Err(Halt::HasServed),
+        ),
+        (
+            Stage::UnderWay,
+            report(Mode::Withdrawn, 9, true),
+            Err(Halt::HasServed),
+        ),
         (Stage::Switching, None, Err(Halt::MayHaveServed)),
-        (Stage::Switching, report(Mode::Withdrawn, 5, false), Err(Halt::MayHaveServed)),
+        (
+            Stage::Switching,
+            report(Mode::Withdrawn, 5, false),
+            Err(Halt::MayHaveServed),
+        ),
         (Stage::Switching, report(Mode::Withdrawn, 5, true), Ok(())),
-        (Stage::Complete, report(Mode::Withdrawn, 5, true), Err(Halt::HasServed)),
+        (
+            Stage::Complete,
+            report(Mode::Withdrawn, 5, true),
+            Err(Halt::HasServed),
+        ),
     ] {
-        assert_eq!(check_undo(stage, 5, report.as_ref()), expected, "{stage:?} {report:?}");
+        assert_eq!(
+            check_undo(stage, 5, report.as_ref()),
+            expected,
+            "{stage:?} {report:?}"
+        );
     }
 }
 
@@ -169,7 +300,10 @@ struct World {
 
 impl World {
     fn has_quorum(&self) -> bool {
-        self.voters.iter().filter(|name| self.running.contains(name)).count()
+        self.voters
+            .iter()
+            .filter(|name| self.running.contains(name))
+            .count()
             > self.voters.len() / 2
     }
 
@@ -197,7 +331,11 @@ impl World {
         Facts {
             is_serving: self.is_serving,
             restored_index: self.tribune,
-            servers: self.all.iter().map(|name| (name.clone(), liveness(name))).collect(),
+            servers: self
+                .all
+                .iter()
+                .map(|name| (name.clone(), liveness(name)))
+                .collect(),
             lingering: Vec::new(),
             raft,
             is_snapshot_trusted: self.is_watching,
@@ -226,7 +364,11 @@ impl World {
             }
             Step::Serve => {
                 assert!(self.running.is_empty(), "Consul still runs: {self:?}");
-                assert_eq!(self.tribune, Some(self.committed), "writes are lost: {self:?}");
+                assert_eq!(
+                    self.tribune,
+                    Some(self.committed),
+                    "writes are lost: {self:?}"
+                );
                 self.is_serving = true;
             }
             _ => {}
@@ -278,7 +420,10 @@ impl World {
             }
             _ => {}
         }
-        assert!(!(self.is_serving && self.accepts_writes()), "both accept writes: {self:?}");
+        assert!(
+            !(self.is_serving && self.accepts_writes()),
+            "both accept writes: {self:?}"
+        );
     }
 }
 

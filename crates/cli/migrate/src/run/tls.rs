@@ -84,14 +84,18 @@ pub(super) async fn check(
     if !leader.offers_tls() {
         return Vec::new();
     }
-    let Some(address) = leader.raft_address() else { return Vec::new() };
+    let Some(address) = leader.raft_address() else {
+        return Vec::new();
+    };
     let old = match fetch(address, datacenter).await {
         Ok(certificate) => certificate,
         Err(why) => return vec![not_compared(&leader.name, &why)],
     };
     let checks = new_servers.iter().map(async |(name, address)| {
         let mismatch = match fetch(*address, datacenter).await {
-            Ok(new) => compare(&old, &new, &trusted_cas(apis.get(name)).await).err()?.to_string(),
+            Ok(new) => compare(&old, &new, &trusted_cas(apis.get(name)).await)
+                .err()?
+                .to_string(),
             Err(why @ HandshakeError::NoCertificate) => why.to_string(),
             Err(why) => return Some(not_compared(name, &why)),
         };
@@ -136,7 +140,10 @@ fn compare(
     if !new.is_valid_now {
         return Err(Mismatch::NotValidNow);
     }
-    let trusts_old_ca = old.issuers.iter().any(|issuer| trusted_cas.contains(&issuer.name));
+    let trusts_old_ca = old
+        .issuers
+        .iter()
+        .any(|issuer| trusted_cas.contains(&issuer.name));
     if !trusted_cas.is_empty() && !trusts_old_ca {
         return Err(Mismatch::DistrustsCa);
     }
@@ -153,7 +160,10 @@ impl Issuer {
             };
             authority.key_identifier.as_ref().map(|id| id.0.to_vec())
         });
-        Some(Issuer { name: CertificateInfo::parse(der)?.issuer, key_id })
+        Some(Issuer {
+            name: CertificateInfo::parse(der)?.issuer,
+            key_id,
+        })
     }
 
     fn may_be(&self, other: &Issuer) -> bool {
@@ -190,11 +200,17 @@ async fn fetch(address: SocketAddr, datacenter: &str) -> Result<ServerCertificat
         let mut socket = TcpStream::connect(address).await?;
         socket.write_u8(TLS).await?;
         // A server may refuse a client without a certificate, but only after showing its own.
-        let _ = TlsConnector::from(Arc::new(config)).connect(name.clone(), socket).await;
+        let _ = TlsConnector::from(Arc::new(config))
+            .connect(name.clone(), socket)
+            .await;
         io::Result::Ok(())
     };
-    timeout(HANDSHAKE_TIME_MAX, handshake).await.map_err(io::Error::from)??;
-    let chain = verifier.first_chain().ok_or(HandshakeError::NoCertificate)?;
+    timeout(HANDSHAKE_TIME_MAX, handshake)
+        .await
+        .map_err(io::Error::from)??;
+    let chain = verifier
+        .first_chain()
+        .ok_or(HandshakeError::NoCertificate)?;
     ServerCertificate::parse(chain, &name).ok_or(HandshakeError::NoCertificate)
 }
 
@@ -235,9 +251,15 @@ mod tests {
         for (new, expected) in [
             (signed(&params(NAME), &fleet_ca), Ok(())),
             (signed(&without_key_id, &fleet_ca), Ok(())),
-            (signed(&without_key_id, &ca("other")), Err(Mismatch::OtherCa)),
+            (
+                signed(&without_key_id, &ca("other")),
+                Err(Mismatch::OtherCa),
+            ),
             (signed(&params(NAME), &ca("fleet")), Err(Mismatch::OtherCa)),
-            (signed(&params("client.dc1.consul"), &fleet_ca), Err(Mismatch::MissingName)),
+            (
+                signed(&params("client.dc1.consul"), &fleet_ca),
+                Err(Mismatch::MissingName),
+            ),
             (signed(&expired, &fleet_ca), Err(Mismatch::NotValidNow)),
         ] {
             assert_eq!(compare(&old, &new, &[]), expected, "{new:?}");

@@ -55,13 +55,20 @@ async fn read_one(
     let shown: AgentSelf = consul::get(&server, "/v1/agent/self").await?;
     let anonymous = consul::changed(&server, |config| config.token = None)?;
     let default_token = default_token(&anonymous).await;
-    Ok(SecuritySettings { default_token, ..SecuritySettings::of_server(shown) })
+    Ok(SecuritySettings {
+        default_token,
+        ..SecuritySettings::of_server(shown)
+    })
 }
 
 /// An agent hides its tokens. But a request without a token runs as the default token, so
 /// `token/self` reveals it.
 async fn default_token(anonymous: &Client) -> DefaultToken {
-    let own_token = anonymous.acl().own_token().timeout(consul::ANSWER_TIME_MAX).await;
+    let own_token = anonymous
+        .acl()
+        .own_token()
+        .timeout(consul::ANSWER_TIME_MAX)
+        .await;
     if let Ok(token) = own_token {
         return match token.secret_id.expose() {
             "anonymous" => DefaultToken::None,
@@ -69,7 +76,11 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
         };
     }
     // This read needs no permission, so only a token that the cluster does not know gets 403.
-    match anonymous.get("/v1/catalog/node/-?stale").timeout(consul::ANSWER_TIME_MAX).await {
+    match anonymous
+        .get("/v1/catalog/node/-?stale")
+        .timeout(consul::ANSWER_TIME_MAX)
+        .await
+    {
         Ok(_) => DefaultToken::None,
         Err(error) if error.status() == Some(403) => DefaultToken::Unresolved,
         Err(_) => DefaultToken::Unknown,
@@ -95,7 +106,10 @@ pub(crate) fn compare(old: &ServerSettings, new: &ServerSettings, advice: &str) 
         let new_names = listed(sides.new);
         let mut text = format!("{key} is {old} on {old_names}, but {new} on {new_names}.");
         if keys.len() > 1 {
-            text.push_str(&format!(" It also depends on {}.", listed(keys.iter().skip(1))));
+            text.push_str(&format!(
+                " It also depends on {}.",
+                listed(keys.iter().skip(1))
+            ));
         }
         Finding::change(text)
     };
@@ -123,7 +137,9 @@ struct Sides<'a> {
 }
 
 fn readable(servers: &ServerSettings) -> impl Iterator<Item = (&str, &SecuritySettings)> {
-    servers.iter().filter_map(|(name, settings)| Some((name.as_str(), settings.as_ref().ok()?)))
+    servers
+        .iter()
+        .filter_map(|(name, settings)| Some((name.as_str(), settings.as_ref().ok()?)))
 }
 
 fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> Vec<Difference<'a>> {
@@ -133,7 +149,11 @@ fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> V
             && let Some(new) = new.values.get(setting.key())
             && old != new
         {
-            differences.push(Difference { keys: setting.keys, old, new });
+            differences.push(Difference {
+                keys: setting.keys,
+                old,
+                new,
+            });
         }
     }
     differences.extend(token_difference(&old.default_token, &new.default_token));
@@ -142,7 +162,13 @@ fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> V
 
 /// Finds no difference if a secret is not known. [`unreadable`] then names the setting.
 fn token_difference(old: &DefaultToken, new: &DefaultToken) -> Option<Difference<'static>> {
-    let difference = |old, new| Some(Difference { keys: &[DEFAULT_TOKEN_KEY], old, new });
+    let difference = |old, new| {
+        Some(Difference {
+            keys: &[DEFAULT_TOKEN_KEY],
+            old,
+            new,
+        })
+    };
     match (old, new) {
         (DefaultToken::None, DefaultToken::Known(_) | DefaultToken::Unresolved) => {
             difference("not set", "set")
@@ -162,14 +188,20 @@ fn unreadable(servers: &ServerSettings) -> Vec<Finding> {
     let mut names_by_keys = SortedMap::<Vec<&str>, Vec<&str>>::new();
     for (name, settings) in servers {
         match settings {
-            Ok(settings) => names_by_keys.entry(settings.unreadable_keys()).or_default().push(name),
+            Ok(settings) => names_by_keys
+                .entry(settings.unreadable_keys())
+                .or_default()
+                .push(name),
             Err(why) => found.push(Finding::unchecked(format!(
                 "The security settings of {name} cannot be read ({why}). To compare them, add \
                  -server-addr={name}=ADDRESS."
             ))),
         }
     }
-    for (keys, names) in names_by_keys.into_iter().filter(|(keys, _)| !keys.is_empty()) {
+    for (keys, names) in names_by_keys
+        .into_iter()
+        .filter(|(keys, _)| !keys.is_empty())
+    {
         found.push(Finding::unchecked(format!(
             "These security settings cannot be read from {}, so compare them yourself: {}.",
             listed(names),

@@ -51,15 +51,27 @@ impl Setting {
         form: Form,
         pointers: &'static [&'static str],
     ) -> Setting {
-        Setting { keys, pointers, form, since: ConsulVersion::OLDEST, needs: None }
+        Setting {
+            keys,
+            pointers,
+            form,
+            since: ConsulVersion::OLDEST,
+            needs: None,
+        }
     }
 
     const fn since(self, major: u16, minor: u16) -> Setting {
-        Setting { since: ConsulVersion::new(major, minor), ..self }
+        Setting {
+            since: ConsulVersion::new(major, minor),
+            ..self
+        }
     }
 
     const fn needs(self, pointer: &'static str) -> Setting {
-        Setting { needs: Some(pointer), ..self }
+        Setting {
+            needs: Some(pointer),
+            ..self
+        }
     }
 
     pub fn key(&self) -> &'static str {
@@ -68,7 +80,9 @@ impl Setting {
 }
 
 pub(super) fn all() -> impl Iterator<Item = &'static Setting> {
-    [ACCESS, GOSSIP, SERVER_PORT, OTHER_TLS, HTTP, LIMITS].into_iter().flatten()
+    [ACCESS, GOSSIP, SERVER_PORT, OTHER_TLS, HTTP, LIMITS]
+        .into_iter()
+        .flatten()
 }
 
 const ACCESS: &[Setting] = &[
@@ -85,11 +99,23 @@ const ACCESS: &[Setting] = &[
         &["/ACLResolverSettings/ACLDownPolicy", "/ACLDownPolicy"],
     )
     .needs(ACL),
-    Setting::new(&["acl.enable_key_list_policy"], Form::Switch, &["/ACLEnableKeyListPolicy"])
-        .needs(ACL),
-    Setting::new(&["default_intention_policy"], Form::Text, &["/DefaultIntentionPolicy"])
-        .since(1, 19),
-    Setting::new(&["enable_script_checks"], Form::Switch, &["/EnableRemoteScriptChecks"]),
+    Setting::new(
+        &["acl.enable_key_list_policy"],
+        Form::Switch,
+        &["/ACLEnableKeyListPolicy"],
+    )
+    .needs(ACL),
+    Setting::new(
+        &["default_intention_policy"],
+        Form::Text,
+        &["/DefaultIntentionPolicy"],
+    )
+    .since(1, 19),
+    Setting::new(
+        &["enable_script_checks"],
+        Form::Switch,
+        &["/EnableRemoteScriptChecks"],
+    ),
     Setting::new(
         &["enable_local_script_checks", "enable_script_checks"],
         Form::Switch,
@@ -103,27 +129,48 @@ const GOSSIP: &[Setting] = &[
     Setting::new(
         &["encrypt_verify_incoming"],
         Form::Switch,
-        &["/StaticRuntimeConfig/EncryptVerifyIncoming", "/EncryptVerifyIncoming"],
+        &[
+            "/StaticRuntimeConfig/EncryptVerifyIncoming",
+            "/EncryptVerifyIncoming",
+        ],
     )
     .needs(GOSSIP_KEY),
     Setting::new(
         &["encrypt_verify_outgoing"],
         Form::Switch,
-        &["/StaticRuntimeConfig/EncryptVerifyOutgoing", "/EncryptVerifyOutgoing"],
+        &[
+            "/StaticRuntimeConfig/EncryptVerifyOutgoing",
+            "/EncryptVerifyOutgoing",
+        ],
     )
     .needs(GOSSIP_KEY),
-    Setting::new(&["serf_lan_allowed_cidrs"], Form::Networks, &["/SerfAllowedCIDRsLAN"]),
-    Setting::new(&["serf_wan_allowed_cidrs"], Form::Networks, &["/SerfAllowedCIDRsWAN"]),
+    Setting::new(
+        &["serf_lan_allowed_cidrs"],
+        Form::Networks,
+        &["/SerfAllowedCIDRsLAN"],
+    ),
+    Setting::new(
+        &["serf_wan_allowed_cidrs"],
+        Form::Networks,
+        &["/SerfAllowedCIDRsWAN"],
+    ),
 ];
 
 const SERVER_PORT: &[Setting] = &[
     Setting::new(
         &["tls.internal_rpc.verify_incoming"],
         Form::Switch,
-        &["/TLS/InternalRPC/VerifyIncoming", "/VerifyIncoming", "/VerifyIncomingRPC"],
+        &[
+            "/TLS/InternalRPC/VerifyIncoming",
+            "/VerifyIncoming",
+            "/VerifyIncomingRPC",
+        ],
     ),
     Setting::new(
-        &["tls.internal_rpc.verify_outgoing", "tls.internal_rpc.verify_server_hostname"],
+        &[
+            "tls.internal_rpc.verify_outgoing",
+            "tls.internal_rpc.verify_server_hostname",
+        ],
         Form::Switch,
         &[
             "/TLS/InternalRPC/VerifyOutgoing",
@@ -135,12 +182,20 @@ const SERVER_PORT: &[Setting] = &[
     Setting::new(
         &["tls.internal_rpc.verify_server_hostname"],
         Form::Switch,
-        &["/TLS/InternalRPC/VerifyServerHostname", "/VerifyServerHostname"],
+        &[
+            "/TLS/InternalRPC/VerifyServerHostname",
+            "/VerifyServerHostname",
+        ],
     ),
     Setting::new(
         &["tls.internal_rpc.ca_file", "tls.internal_rpc.ca_path"],
         Form::Presence,
-        &["/TLS/InternalRPC/CAFile", "/TLS/InternalRPC/CAPath", "/CAFile", "/CAPath"],
+        &[
+            "/TLS/InternalRPC/CAFile",
+            "/TLS/InternalRPC/CAPath",
+            "/CAFile",
+            "/CAPath",
+        ],
     ),
     Setting::new(
         &["tls.internal_rpc.cert_file"],
@@ -157,7 +212,11 @@ const SERVER_PORT: &[Setting] = &[
         Form::Presence,
         &["/TLS/InternalRPC/CipherSuites", "/TLSCipherSuites"],
     ),
-    Setting::new(&["auto_encrypt.allow_tls"], Form::Switch, &["/AutoEncryptAllowTLS"]),
+    Setting::new(
+        &["auto_encrypt.allow_tls"],
+        Form::Switch,
+        &["/AutoEncryptAllowTLS"],
+    ),
     Setting::new(
         &["auto_config.authorization.enabled"],
         Form::Switch,
@@ -170,7 +229,11 @@ const OTHER_TLS: &[Setting] = &[
     Setting::new(
         &["tls.https.verify_incoming"],
         Form::Switch,
-        &["/TLS/HTTPS/VerifyIncoming", "/VerifyIncoming", "/VerifyIncomingHTTPS"],
+        &[
+            "/TLS/HTTPS/VerifyIncoming",
+            "/VerifyIncoming",
+            "/VerifyIncomingHTTPS",
+        ],
     )
     .needs(HTTPS),
     Setting::new(
@@ -185,22 +248,58 @@ const OTHER_TLS: &[Setting] = &[
         &["/TLS/HTTPS/CipherSuites", "/TLSCipherSuites"],
     )
     .needs(HTTPS),
-    Setting::new(&["tls.grpc.verify_incoming"], Form::Switch, &["/TLS/GRPC/VerifyIncoming"])
-        .needs(GRPC_TLS),
-    Setting::new(&["tls.grpc.tls_min_version"], Form::TlsVersion, &["/TLS/GRPC/TLSMinVersion"])
-        .needs(GRPC_TLS),
-    Setting::new(&["tls.grpc.tls_cipher_suites"], Form::Presence, &["/TLS/GRPC/CipherSuites"])
-        .needs(GRPC_TLS),
+    Setting::new(
+        &["tls.grpc.verify_incoming"],
+        Form::Switch,
+        &["/TLS/GRPC/VerifyIncoming"],
+    )
+    .needs(GRPC_TLS),
+    Setting::new(
+        &["tls.grpc.tls_min_version"],
+        Form::TlsVersion,
+        &["/TLS/GRPC/TLSMinVersion"],
+    )
+    .needs(GRPC_TLS),
+    Setting::new(
+        &["tls.grpc.tls_cipher_suites"],
+        Form::Presence,
+        &["/TLS/GRPC/CipherSuites"],
+    )
+    .needs(GRPC_TLS),
 ];
 
 const HTTP: &[Setting] = &[
-    Setting::new(&["ports.http", "addresses.http", "client_addr"], Form::Listener, &["/HTTPAddrs"]),
-    Setting::new(&["ports.https", "addresses.https", "client_addr"], Form::Listener, &[HTTPS]),
-    Setting::new(&["ports.grpc", "addresses.grpc", "client_addr"], Form::Listener, &["/GRPCAddrs"]),
-    Setting::new(&["ports.dns", "addresses.dns", "client_addr"], Form::Listener, &["/DNSAddrs"]),
+    Setting::new(
+        &["ports.http", "addresses.http", "client_addr"],
+        Form::Listener,
+        &["/HTTPAddrs"],
+    ),
+    Setting::new(
+        &["ports.https", "addresses.https", "client_addr"],
+        Form::Listener,
+        &[HTTPS],
+    ),
+    Setting::new(
+        &["ports.grpc", "addresses.grpc", "client_addr"],
+        Form::Listener,
+        &["/GRPCAddrs"],
+    ),
+    Setting::new(
+        &["ports.dns", "addresses.dns", "client_addr"],
+        Form::Listener,
+        &["/DNSAddrs"],
+    ),
     Setting::new(&["unix_sockets.mode"], Form::Text, &["/UnixSocketMode"]),
-    Setting::new(&["http_config.allow_write_http_from"], Form::Networks, &["/AllowWriteHTTPFrom"]),
-    Setting::new(&["http_config.block_endpoints"], Form::List, &["/HTTPBlockEndpoints"]),
+    Setting::new(
+        &["http_config.allow_write_http_from"],
+        Form::Networks,
+        &["/AllowWriteHTTPFrom"],
+    ),
+    Setting::new(
+        &["http_config.block_endpoints"],
+        Form::List,
+        &["/HTTPBlockEndpoints"],
+    ),
     Setting::new(
         &["disable_http_unprintable_char_filter"],
         Form::Switch,
@@ -209,17 +308,45 @@ const HTTP: &[Setting] = &[
 ];
 
 const LIMITS: &[Setting] = &[
-    Setting::new(&["http_config.max_header_bytes"], Form::Limit, &["/HTTPMaxHeaderBytes"])
-        .since(1, 10),
-    Setting::new(&["limits.http_max_conns_per_client"], Form::Limit, &["/HTTPMaxConnsPerClient"]),
-    Setting::new(&["limits.https_handshake_timeout"], Form::Text, &["/HTTPSHandshakeTimeout"])
-        .needs(HTTPS),
-    Setting::new(&["limits.kv_max_value_size"], Form::Limit, &["/KVMaxValueSize"]),
+    Setting::new(
+        &["http_config.max_header_bytes"],
+        Form::Limit,
+        &["/HTTPMaxHeaderBytes"],
+    )
+    .since(1, 10),
+    Setting::new(
+        &["limits.http_max_conns_per_client"],
+        Form::Limit,
+        &["/HTTPMaxConnsPerClient"],
+    ),
+    Setting::new(
+        &["limits.https_handshake_timeout"],
+        Form::Text,
+        &["/HTTPSHandshakeTimeout"],
+    )
+    .needs(HTTPS),
+    Setting::new(
+        &["limits.kv_max_value_size"],
+        Form::Limit,
+        &["/KVMaxValueSize"],
+    ),
     Setting::new(&["limits.txn_max_req_len"], Form::Limit, &["/TxnMaxReqLen"]),
-    Setting::new(&["limits.request_limits.mode"], Form::RateMode, &["/RequestLimitsMode"])
-        .since(1, 15),
-    Setting::new(&["limits.request_limits.read_rate"], Form::Limit, &["/RequestLimitsReadRate"])
-        .since(1, 15),
-    Setting::new(&["limits.request_limits.write_rate"], Form::Limit, &["/RequestLimitsWriteRate"])
-        .since(1, 15),
+    Setting::new(
+        &["limits.request_limits.mode"],
+        Form::RateMode,
+        &["/RequestLimitsMode"],
+    )
+    .since(1, 15),
+    Setting::new(
+        &["limits.request_limits.read_rate"],
+        Form::Limit,
+        &["/RequestLimitsReadRate"],
+    )
+    .since(1, 15),
+    Setting::new(
+        &["limits.request_limits.write_rate"],
+        Form::Limit,
+        &["/RequestLimitsWriteRate"],
+    )
+    .since(1, 15),
 ];

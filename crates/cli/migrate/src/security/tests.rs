@@ -23,7 +23,10 @@ fn shown_by_consul(changes: &Value) -> Value {
         "DisableHTTPUnprintableCharFilter": false, "HTTPMaxConnsPerClient": 200,
         "HTTPSHandshakeTimeout": "5s", "KVMaxValueSize": 524_288, "TxnMaxReqLen": 524_288,
     });
-    config.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    config
+        .as_object_mut()
+        .unwrap()
+        .extend(changes.as_object().unwrap().clone());
     json!({
         "Config": { "NodeName": "s1", "Version": "1.8.7" },
         "DebugConfig": config,
@@ -45,14 +48,21 @@ fn files(changes: &Value) -> ServerSettings {
         "tls.internal_rpc.verify_server_hostname": true,
     });
     let mut settings = default_settings();
-    for (key, value) in same.as_object().unwrap().iter().chain(changes.as_object().unwrap()) {
+    for (key, value) in same
+        .as_object()
+        .unwrap()
+        .iter()
+        .chain(changes.as_object().unwrap())
+    {
         settings.replace(keys::find(key).unwrap().key, value.clone());
     }
     ServerSettings::from_iter([("t1".to_owned(), Ok(SecuritySettings::of_files(&settings)))])
 }
 
 fn texts(old: &ServerSettings, new: &ServerSettings, severity: Severity) -> Vec<String> {
-    let found = compare(old, new, "").into_iter().filter(|finding| finding.severity == severity);
+    let found = compare(old, new, "")
+        .into_iter()
+        .filter(|finding| finding.severity == severity);
     found.map(|finding| finding.text).collect()
 }
 
@@ -60,31 +70,98 @@ fn texts(old: &ServerSettings, new: &ServerSettings, severity: Severity) -> Vec<
 fn the_same_settings_in_another_form_are_no_obstacle() {
     let old = running(shown_by_consul(&json!({})));
     assert_eq!(texts(&old, &files(&json!({})), Severity::Change), [""; 0]);
-    assert_eq!(old.get("s1").unwrap().as_ref().unwrap().unreadable_keys(), [""; 0]);
+    assert_eq!(
+        old.get("s1").unwrap().as_ref().unwrap().unreadable_keys(),
+        [""; 0]
+    );
 }
 
 #[test]
 fn a_setting_that_differs_in_either_direction_is_an_obstacle() {
     let https = json!({ "HTTPSAddrs": ["tcp://127.0.0.1:8501"], "VerifyIncomingHTTPS": true });
     for (in_consul, in_files, expected) in [
-        (json!({}), json!({ "acl.default_policy": "allow" }), "is \"deny\" on s1"),
-        (json!({ "ACLDefaultPolicy": "allow" }), json!({}), "but \"deny\" on t1"),
-        (json!({ "ACLDownPolicy": "deny" }), json!({}), "acl.down_policy"),
-        (json!({ "ACLEnableKeyListPolicy": true }), json!({}), "enable_key_list_policy"),
-        (json!({}), json!({ "acl.tokens.default": "s3cret" }), "acl.tokens.default"),
-        (json!({}), json!({ "default_intention_policy": "allow" }), "default_intention_policy"),
+        (
+            json!({}),
+            json!({ "acl.default_policy": "allow" }),
+            "is \"deny\" on s1",
+        ),
+        (
+            json!({ "ACLDefaultPolicy": "allow" }),
+            json!({}),
+            "but \"deny\" on t1",
+        ),
+        (
+            json!({ "ACLDownPolicy": "deny" }),
+            json!({}),
+            "acl.down_policy",
+        ),
+        (
+            json!({ "ACLEnableKeyListPolicy": true }),
+            json!({}),
+            "enable_key_list_policy",
+        ),
+        (
+            json!({}),
+            json!({ "acl.tokens.default": "s3cret" }),
+            "acl.tokens.default",
+        ),
+        (
+            json!({}),
+            json!({ "default_intention_policy": "allow" }),
+            "default_intention_policy",
+        ),
         (json!({}), json!({ "encrypt": "" }), "encrypt is set"),
-        (json!({}), json!({ "encrypt_verify_incoming": false }), "encrypt_verify_incoming"),
-        (json!({}), json!({ "tls.internal_rpc.verify_incoming": false }), "rpc.verify_incoming"),
-        (https, json!({ "ports.https": 1, "tls.https.verify_incoming": false }), "https.verify"),
-        (json!({ "TLSMinVersion": "tls13" }), json!({}), "tls_min_version"),
-        (json!({ "AutoEncryptAllowTLS": true }), json!({}), "auto_encrypt.allow_tls"),
-        (json!({}), json!({ "enable_local_script_checks": true }), "enable_local_script_checks"),
-        (json!({ "AllowWriteHTTPFrom": ["10.0.0.0/8"] }), json!({}), "allow_write_http_from"),
-        (json!({ "HTTPBlockEndpoints": ["/v1/acl"] }), json!({}), "block_endpoints"),
+        (
+            json!({}),
+            json!({ "encrypt_verify_incoming": false }),
+            "encrypt_verify_incoming",
+        ),
+        (
+            json!({}),
+            json!({ "tls.internal_rpc.verify_incoming": false }),
+            "rpc.verify_incoming",
+        ),
+        (
+            https,
+            json!({ "ports.https": 1, "tls.https.verify_incoming": false }),
+            "https.verify",
+        ),
+        (
+            json!({ "TLSMinVersion": "tls13" }),
+            json!({}),
+            "tls_min_version",
+        ),
+        (
+            json!({ "AutoEncryptAllowTLS": true }),
+            json!({}),
+            "auto_encrypt.allow_tls",
+        ),
+        (
+            json!({}),
+            json!({ "enable_local_script_checks": true }),
+            "enable_local_script_checks",
+        ),
+        (
+            json!({ "AllowWriteHTTPFrom": ["10.0.0.0/8"] }),
+            json!({}),
+            "allow_write_http_from",
+        ),
+        (
+            json!({ "HTTPBlockEndpoints": ["/v1/acl"] }),
+            json!({}),
+            "block_endpoints",
+        ),
         (json!({ "HTTPAddrs": [] }), json!({}), "is closed"),
-        (json!({}), json!({ "addresses.http": "{{ GetPrivateIP }}" }), "open to other machines"),
-        (json!({}), json!({ "limits.request_limits.mode": "enforcing" }), "request_limits.mode"),
+        (
+            json!({}),
+            json!({ "addresses.http": "{{ GetPrivateIP }}" }),
+            "open to other machines",
+        ),
+        (
+            json!({}),
+            json!({ "limits.request_limits.mode": "enforcing" }),
+            "request_limits.mode",
+        ),
     ] {
         let old = running(shown_by_consul(&in_consul));
         let found = texts(&old, &files(&in_files), Severity::Change);
@@ -102,7 +179,10 @@ fn a_default_token_must_be_the_same_or_is_named_as_unreadable() {
     let known = |secret: &str| DefaultToken::Known(Token::new(secret));
     let with_token = |default_token| {
         let settings = SecuritySettings::of_files(&default_settings());
-        let settings = SecuritySettings { default_token, ..settings };
+        let settings = SecuritySettings {
+            default_token,
+            ..settings
+        };
         ServerSettings::from_iter([("a".to_owned(), Ok(settings))])
     };
     for (old, new, expected) in [
@@ -115,8 +195,14 @@ fn a_default_token_must_be_the_same_or_is_named_as_unreadable() {
         (known("dns"), Unknown, Some(Severity::Unchecked)),
     ] {
         let found = compare(&with_token(old), &with_token(new), "");
-        let of_token = found.iter().find(|finding| finding.text.contains(DEFAULT_TOKEN_KEY));
-        assert_eq!(of_token.map(|finding| finding.severity), expected, "{found:?}");
+        let of_token = found
+            .iter()
+            .find(|finding| finding.text.contains(DEFAULT_TOKEN_KEY));
+        assert_eq!(
+            of_token.map(|finding| finding.severity),
+            expected,
+            "{found:?}"
+        );
     }
 }
 
@@ -127,7 +213,10 @@ async fn a_token_that_the_cluster_does_not_know_differs_from_none() {
         default_token(&client(agent(answers))).await
     };
     assert!(matches!(token_if(json!({})).await, DefaultToken::None));
-    assert!(matches!(token_if(json!(403)).await, DefaultToken::Unresolved));
+    assert!(matches!(
+        token_if(json!(403)).await,
+        DefaultToken::Unresolved
+    ));
     assert!(matches!(token_if(json!(500)).await, DefaultToken::Unknown));
 }
 
@@ -146,7 +235,11 @@ async fn running_servers_are_read_with_their_default_token_or_named_as_unreadabl
         "/v1/acl/token/self": { "SecretID": "for-dns" },
     }));
     let routes = Routes::from_entry(client(address));
-    let old = read(&routes, &[("s1".to_owned(), address), ("s2".to_owned(), address)].into()).await;
+    let old = read(
+        &routes,
+        &[("s1".to_owned(), address), ("s2".to_owned(), address)].into(),
+    )
+    .await;
     let new = files(&json!({ "acl.tokens.default": "for-dns" }));
     assert_eq!(texts(&old, &new, Severity::Change), [""; 0]);
     assert!(texts(&old, &new, Severity::Unchecked)[0].contains("-server-addr=s2="));
@@ -158,23 +251,44 @@ fn each_key_that_guards_an_agent_is_compared_or_has_a_reason() {
         ("each port shows what it inherits", &["tls.defaults."]),
         (
             "it belongs to one machine",
-            &["bind_addr", "serf_lan", "serf_wan", "unix_sockets.", "addresses.grpc_tls"],
+            &[
+                "bind_addr",
+                "serf_lan",
+                "serf_wan",
+                "unix_sockets.",
+                "addresses.grpc_tls",
+            ],
         ),
         (
             "a port that needs the file does not open without it",
             &[".key_file", "https.c", "grpc.c", "grpc.use_auto_cert"],
         ),
-        ("no known version shows it", &["hardened", "audit.", "tls_ecdh_curves"]),
+        (
+            "no known version shows it",
+            &["hardened", "audit.", "tls_ecdh_curves"],
+        ),
         (
             "it concerns only checks or client agents",
-            &["server_name", "enable_agent_tls_for_checks", "auto_encrypt.tls"],
+            &[
+                "server_name",
+                "enable_agent_tls_for_checks",
+                "auto_encrypt.tls",
+            ],
         ),
-        ("the plan chooses it", &["disable_keyring_file", "disable_kv_key_validation"]),
+        (
+            "the plan chooses it",
+            &["disable_keyring_file", "disable_kv_key_validation"],
+        ),
     ];
-    let compared: Vec<&str> = table::all().flat_map(|setting| setting.keys).copied().collect();
+    let compared: Vec<&str> = table::all()
+        .flat_map(|setting| setting.keys)
+        .copied()
+        .collect();
     for row in keys::rows().filter(|row| row.guard == Guard::Obeyed) {
-        let has_reason =
-            reasons.iter().flat_map(|(_, parts)| *parts).any(|part| row.key.contains(part));
+        let has_reason = reasons
+            .iter()
+            .flat_map(|(_, parts)| *parts)
+            .any(|part| row.key.contains(part));
         assert!(compared.contains(&row.key) || has_reason, "{}", row.key);
     }
 }

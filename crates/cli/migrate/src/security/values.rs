@@ -63,13 +63,19 @@ impl SecuritySettings {
             if !has_prerequisite {
                 settings.without_effect.insert(setting.key());
             }
-            let found =
-                setting.pointers.iter().filter_map(|pointer| config.pointer(pointer).cloned());
+            let found = setting
+                .pointers
+                .iter()
+                .filter_map(|pointer| config.pointer(pointer).cloned());
             let found: Vec<Json> = found.collect();
             if !found.is_empty() {
-                settings.values.insert(setting.key(), describe(setting.form, &found));
+                settings
+                    .values
+                    .insert(setting.key(), describe(setting.form, &found));
             } else if version.is_some_and(|version| version < setting.since) {
-                settings.values.insert(setting.key(), in_files(setting, &default_settings()));
+                settings
+                    .values
+                    .insert(setting.key(), in_files(setting, &default_settings()));
             }
         }
         settings
@@ -84,7 +90,9 @@ impl SecuritySettings {
             DefaultToken::None
         };
         SecuritySettings {
-            values: table::all().map(|setting| (setting.key(), in_files(setting, files))).collect(),
+            values: table::all()
+                .map(|setting| (setting.key(), in_files(setting, files)))
+                .collect(),
             without_effect: BTreeSet::new(),
             default_token,
         }
@@ -94,7 +102,10 @@ impl SecuritySettings {
     pub(super) fn unreadable_keys(&self) -> Vec<&'static str> {
         let mut keys: Vec<&str> = table::all().map(Setting::key).collect();
         keys.retain(|key| !self.values.contains_key(key) && !self.without_effect.contains(key));
-        if matches!(self.default_token, DefaultToken::Unresolved | DefaultToken::Unknown) {
+        if matches!(
+            self.default_token,
+            DefaultToken::Unresolved | DefaultToken::Unknown
+        ) {
             keys.push(DEFAULT_TOKEN_KEY);
         }
         keys
@@ -123,13 +134,20 @@ fn in_files(setting: &Setting, files: &Settings) -> String {
         }
         display::setting(files, key).unwrap_or_default()
     };
-    describe(setting.form, &setting.keys.iter().map(value).collect::<Vec<_>>())
+    describe(
+        setting.form,
+        &setting.keys.iter().map(value).collect::<Vec<_>>(),
+    )
 }
 
 fn describe(form: Form, values: &[Json]) -> String {
     let first = values.first().unwrap_or(&Json::Null);
     let text = first.as_str().unwrap_or_default();
-    let items = first.as_array().into_iter().flatten().filter_map(Json::as_str);
+    let items = first
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Json::as_str);
     match form {
         Form::Switch => values.iter().any(is_set).to_string(),
         Form::Presence if values.iter().any(is_set) => SET.to_owned(),
@@ -172,7 +190,8 @@ fn describe_list(items: BTreeSet<String>) -> String {
 
 /// Consul shows `10.1.2.3/8` as `10.0.0.0/8`.
 fn network(text: &str) -> String {
-    text.parse::<IpNet>().map_or_else(|_| text.to_owned(), |network| network.trunc().to_string())
+    text.parse::<IpNet>()
+        .map_or_else(|_| text.to_owned(), |network| network.trunc().to_string())
 }
 
 fn describe_listener<'a>(addresses: impl IntoIterator<Item = &'a str>) -> String {
@@ -193,6 +212,9 @@ fn is_local(address: &str) -> bool {
         return true;
     }
     let bare = address.split_once("://").map_or(address, |(_, rest)| rest);
-    let ip = bare.parse::<SocketAddr>().map(|socket| socket.ip()).or(bare.parse::<IpAddr>());
+    let ip = bare
+        .parse::<SocketAddr>()
+        .map(|socket| socket.ip())
+        .or(bare.parse::<IpAddr>());
     ip.is_ok_and(|ip| ip.is_loopback())
 }

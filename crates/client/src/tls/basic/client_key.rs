@@ -38,9 +38,9 @@ enum Pair {
 impl Pair {
     fn read(key: &PrivateKeyDer<'_>) -> Option<Pair> {
         match key {
-            PrivateKeyDer::Pkcs1(key) => {
-                RsaKeyPair::from_der(key.secret_pkcs1_der()).ok().map(Pair::Rsa)
-            }
+            PrivateKeyDer::Pkcs1(key) => RsaKeyPair::from_der(key.secret_pkcs1_der())
+                .ok()
+                .map(Pair::Rsa),
             PrivateKeyDer::Sec1(key) => [alg_id::ECDSA_P256, alg_id::ECDSA_P384]
                 .iter()
                 .find_map(|curve| Pair::from_pkcs8(&pkcs8(key.secret_sec1_der(), curve)?)),
@@ -55,7 +55,11 @@ impl Pair {
         let rsa = RsaKeyPair::from_pkcs8(key).ok().map(Pair::Rsa);
         rsa.or_else(|| of_curve(&ECDSA_P256_SHA256_ASN1_SIGNING).map(Pair::P256))
             .or_else(|| of_curve(&ECDSA_P384_SHA384_ASN1_SIGNING).map(Pair::P384))
-            .or_else(|| Ed25519KeyPair::from_pkcs8_maybe_unchecked(key).ok().map(Pair::Ed25519))
+            .or_else(|| {
+                Ed25519KeyPair::from_pkcs8_maybe_unchecked(key)
+                    .ok()
+                    .map(Pair::Ed25519)
+            })
     }
 }
 
@@ -64,7 +68,10 @@ impl Pair {
 /// Source: RFC 5208, section 5.
 fn pkcs8(sec1: &[u8], curve: &AlgorithmIdentifier) -> Option<Vec<u8>> {
     let algorithm = element(SEQUENCE, &[curve.as_ref()])?;
-    element(SEQUENCE, &[VERSION, &algorithm, &element(OCTET_STRING, &[sec1])?])
+    element(
+        SEQUENCE,
+        &[VERSION, &algorithm, &element(OCTET_STRING, &[sec1])?],
+    )
 }
 
 /// The number 0.
@@ -74,7 +81,9 @@ const OCTET_STRING: u8 = 0x04;
 
 impl SigningKey for ClientKey {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        offered.contains(&self.scheme()).then(|| Box::new(self.clone()) as Box<dyn Signer>)
+        offered
+            .contains(&self.scheme())
+            .then(|| Box::new(self.clone()) as Box<dyn Signer>)
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
@@ -104,9 +113,9 @@ impl Signer for ClientKey {
                 let signed = pair.sign(&RSA_PSS_SHA256, &random, message, &mut signature);
                 signed.map(|()| signature)
             }
-            Pair::P256(pair) | Pair::P384(pair) => {
-                pair.sign(&random, message).map(|signature| signature.as_ref().to_vec())
-            }
+            Pair::P256(pair) | Pair::P384(pair) => pair
+                .sign(&random, message)
+                .map(|signature| signature.as_ref().to_vec()),
             Pair::Ed25519(pair) => Ok(pair.sign(message).as_ref().to_vec()),
         };
         signed.map_err(|_| Error::General("cannot sign with the client's key".to_owned()))

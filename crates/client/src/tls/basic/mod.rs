@@ -62,15 +62,39 @@ static SUITE: Tls13CipherSuite = Tls13CipherSuite {
 static SIGNATURES: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
     all: webpki::ALL_VERIFICATION_ALGS,
     mapping: &[
-        (SignatureScheme::ECDSA_NISTP256_SHA256, &[verify::ECDSA_P256_SHA256]),
-        (SignatureScheme::ECDSA_NISTP384_SHA384, &[verify::ECDSA_P384_SHA384]),
+        (
+            SignatureScheme::ECDSA_NISTP256_SHA256,
+            &[verify::ECDSA_P256_SHA256],
+        ),
+        (
+            SignatureScheme::ECDSA_NISTP384_SHA384,
+            &[verify::ECDSA_P384_SHA384],
+        ),
         (SignatureScheme::ED25519, &[verify::ED25519]),
-        (SignatureScheme::RSA_PSS_SHA256, &[verify::RSA_PSS_2048_8192_SHA256_LEGACY_KEY]),
-        (SignatureScheme::RSA_PSS_SHA384, &[verify::RSA_PSS_2048_8192_SHA384_LEGACY_KEY]),
-        (SignatureScheme::RSA_PSS_SHA512, &[verify::RSA_PSS_2048_8192_SHA512_LEGACY_KEY]),
-        (SignatureScheme::RSA_PKCS1_SHA256, &[verify::RSA_PKCS1_2048_8192_SHA256]),
-        (SignatureScheme::RSA_PKCS1_SHA384, &[verify::RSA_PKCS1_2048_8192_SHA384]),
-        (SignatureScheme::RSA_PKCS1_SHA512, &[verify::RSA_PKCS1_2048_8192_SHA512]),
+        (
+            SignatureScheme::RSA_PSS_SHA256,
+            &[verify::RSA_PSS_2048_8192_SHA256_LEGACY_KEY],
+        ),
+        (
+            SignatureScheme::RSA_PSS_SHA384,
+            &[verify::RSA_PSS_2048_8192_SHA384_LEGACY_KEY],
+        ),
+        (
+            SignatureScheme::RSA_PSS_SHA512,
+            &[verify::RSA_PSS_2048_8192_SHA512_LEGACY_KEY],
+        ),
+        (
+            SignatureScheme::RSA_PKCS1_SHA256,
+            &[verify::RSA_PKCS1_2048_8192_SHA256],
+        ),
+        (
+            SignatureScheme::RSA_PKCS1_SHA384,
+            &[verify::RSA_PKCS1_2048_8192_SHA384],
+        ),
+        (
+            SignatureScheme::RSA_PKCS1_SHA512,
+            &[verify::RSA_PKCS1_2048_8192_SHA512],
+        ),
     ],
 };
 
@@ -172,10 +196,16 @@ struct Cipher {
 }
 
 impl Cipher {
-    #[expect(clippy::expect_used, reason = "rustls gives as many bytes as `key_len` says")]
+    #[expect(
+        clippy::expect_used,
+        reason = "rustls gives as many bytes as `key_len` says"
+    )]
     fn new(key: &AeadKey, iv: Iv) -> Cipher {
         let key = aead::UnboundKey::new(&aead::AES_128_GCM, key.as_ref()).expect("a whole key");
-        Cipher { key: aead::LessSafeKey::new(key), iv }
+        Cipher {
+            key: aead::LessSafeKey::new(key),
+            iv,
+        }
     }
 
     fn nonce(&self, record: u64) -> aead::Nonce {
@@ -195,7 +225,9 @@ impl MessageEncrypter for Cipher {
         // The real type is encrypted too.
         payload.extend_from_slice(&[message.typ.into()]);
         let head = aead::Aad::from(make_tls13_aad(length));
-        let sealed = self.key.seal_in_place_append_tag(self.nonce(record), head, &mut payload);
+        let sealed = self
+            .key
+            .seal_in_place_append_tag(self.nonce(record), head, &mut payload);
         sealed.map_err(|_| Error::EncryptError)?;
         let (shown, version) = (ContentType::ApplicationData, ProtocolVersion::TLSv1_2);
         Ok(OutboundOpaqueMessage::new(shown, version, payload))
@@ -213,7 +245,9 @@ impl MessageDecrypter for Cipher {
         record: u64,
     ) -> Result<InboundPlainMessage<'a>, Error> {
         let head = aead::Aad::from(make_tls13_aad(message.payload.len()));
-        let opened = self.key.open_in_place(self.nonce(record), head, &mut message.payload);
+        let opened = self
+            .key
+            .open_in_place(self.nonce(record), head, &mut message.payload);
         let length = opened.map_err(|_| Error::DecryptError)?.len();
         message.payload.truncate(length);
         message.into_tls13_unpadded_message()
@@ -226,8 +260,14 @@ struct Group {
     algorithm: &'static agreement::Algorithm,
 }
 
-static X25519: Group = Group { name: NamedGroup::X25519, algorithm: &agreement::X25519 };
-static P256: Group = Group { name: NamedGroup::secp256r1, algorithm: &agreement::ECDH_P256 };
+static X25519: Group = Group {
+    name: NamedGroup::X25519,
+    algorithm: &agreement::X25519,
+};
+static P256: Group = Group {
+    name: NamedGroup::secp256r1,
+    algorithm: &agreement::ECDH_P256,
+};
 
 impl SupportedKxGroup for Group {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
@@ -236,7 +276,11 @@ impl SupportedKxGroup for Group {
         let private = agreement::EphemeralPrivateKey::generate(self.algorithm, &random);
         let private = private.map_err(failed)?;
         let public = private.compute_public_key().map_err(failed)?;
-        Ok(Box::new(Exchange { group: self.name, private, public }))
+        Ok(Box::new(Exchange {
+            group: self.name,
+            private,
+            public,
+        }))
     }
 
     fn name(&self) -> NamedGroup {

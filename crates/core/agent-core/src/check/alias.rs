@@ -35,7 +35,9 @@ pub(crate) fn follow(state: &mut State) {
             false => due
                 .iter()
                 .flat_map(|target| {
-                    checks_of(all, target).into_iter().map(|id| (target.clone(), id))
+                    checks_of(all, target)
+                        .into_iter()
+                        .map(|id| (target.clone(), id))
                 })
                 .collect(),
         };
@@ -68,7 +70,12 @@ fn judge(state: &State, target: &ServiceId) -> (CheckStatus, String) {
     // for itself too, and stay critical forever.
     let follows = |check: &&Check| matches!(check.plan.run, Run::Alias(_) | Run::Follow(..));
     let of_node = of_node.filter_map(checks).filter(|check| !follows(check));
-    worst(of_target.filter_map(checks).chain(of_node).map(|check| check.row.as_ref()))
+    worst(
+        of_target
+            .filter_map(checks)
+            .chain(of_node)
+            .map(|check| check.row.as_ref()),
+    )
 }
 
 /// The status and output of an alias of these checks, taken from the first check with the worst
@@ -80,7 +87,10 @@ pub(crate) fn worst<'a>(checks: impl Iterator<Item = &'a CheckRow>) -> (CheckSta
     }
     let first = |status: CheckStatus| checks.iter().find(|check| check.status == status);
     match first(CheckStatus::Critical).or_else(|| first(CheckStatus::Warning)) {
-        Some(check) => (check.status.clone(), messages::alias_failing(&check.name, &check.output)),
+        Some(check) => (
+            check.status.clone(),
+            messages::alias_failing(&check.name, &check.output),
+        ),
         None => (CheckStatus::Passing, messages::ALIAS_PASSING.to_owned()),
     }
 }

@@ -53,14 +53,22 @@ impl Exposes {
     /// A check of a service was registered or deregistered.
     pub fn check_moved(&mut self, service: &ServiceId) {
         if !self.is_due {
-            self.is_due = self.proxies.values().any(|(destination, _)| destination == service);
+            self.is_due = self
+                .proxies
+                .values()
+                .any(|(destination, _)| destination == service);
         }
     }
 }
 
 /// The service whose checks a proxy exposes, and the host of the listeners.
 fn exposes(service: &Service, settings: &Settings) -> Option<(ServiceId, String)> {
-    let proxy = service.persisted.definition.proxy.as_ref().filter(|proxy| proxy.expose.checks)?;
+    let proxy = service
+        .persisted
+        .definition
+        .proxy
+        .as_ref()
+        .filter(|proxy| proxy.expose.checks)?;
     let of = proxy.destination_service_id.as_str();
     if service.row.kind != KIND_CONNECT_PROXY || of.is_empty() {
         return None;
@@ -70,16 +78,19 @@ fn exposes(service: &Service, settings: &Settings) -> Option<(ServiceId, String)
 
 /// The probe with the listener as its target.
 pub(crate) fn via_listener(spec: &Arc<ProbeSpec>, listener: Option<&Listener>) -> Arc<ProbeSpec> {
-    let Some(Listener { host, port }) = listener else { return spec.clone() };
+    let Some(Listener { host, port }) = listener else {
+        return spec.clone();
+    };
     let target = host_and_port(host, *port);
     match spec.as_ref() {
         ProbeSpec::Http(http) => Arc::new(ProbeSpec::Http(HttpProbe {
             url: at_host(&http.url, &target),
             ..http.clone()
         })),
-        ProbeSpec::Grpc(grpc) => {
-            Arc::new(ProbeSpec::Grpc(GrpcProbe { address: target, ..grpc.clone() }))
-        }
+        ProbeSpec::Grpc(grpc) => Arc::new(ProbeSpec::Grpc(GrpcProbe {
+            address: target,
+            ..grpc.clone()
+        })),
         _ => spec.clone(),
     }
 }
@@ -93,7 +104,12 @@ pub(crate) fn path_of(check: &super::Check) -> Option<ExposePath> {
     let (protocol, path) = match &*probe.spec {
         ProbeSpec::Http(http) => {
             let rest = http.url.split_once("://")?.1.split(['?', '#']).next()?;
-            ("http", rest.find('/').and_then(|from| rest.get(from..)).unwrap_or("/"))
+            (
+                "http",
+                rest.find('/')
+                    .and_then(|from| rest.get(from..))
+                    .unwrap_or("/"),
+            )
         }
         _ => ("http2", "/grpc.health.v1.Health/Check"),
     };
@@ -108,8 +124,13 @@ pub(crate) fn path_of(check: &super::Check) -> Option<ExposePath> {
 
 /// A URL with another host and port.
 fn at_host(url: &str, target: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
-    let path = rest.find(['/', '?', '#']).and_then(|from| rest.get(from..)).unwrap_or_default();
+    let Some((scheme, rest)) = url.split_once("://") else {
+        return url.to_owned();
+    };
+    let path = rest
+        .find(['/', '?', '#'])
+        .and_then(|from| rest.get(from..))
+        .unwrap_or_default();
     format!("{scheme}://{target}{path}")
 }
 

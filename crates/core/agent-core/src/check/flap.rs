@@ -72,7 +72,10 @@ impl Flap {
 fn decayed(milli: u64, span: Duration, half_life: Duration) -> u64 {
     let half = half_life.as_millis().max(1);
     let halvings = span.as_millis() / half;
-    let Some(left) = u32::try_from(halvings).ok().and_then(|count| milli.checked_shr(count)) else {
+    let Some(left) = u32::try_from(halvings)
+        .ok()
+        .and_then(|count| milli.checked_shr(count))
+    else {
         return 0;
     };
     let within = span.as_millis() % half;
@@ -112,7 +115,14 @@ mod tests {
     fn points_halve_in_each_half_life() {
         let mut flap = Flap::default();
         assert!(!flap.changed(secs(0), &SETTINGS));
-        for (at, points) in [(0, 1000), (30, 750), (60, 500), (90, 375), (120, 250), (100_000, 0)] {
+        for (at, points) in [
+            (0, 1000),
+            (30, 750),
+            (60, 500),
+            (90, 375),
+            (120, 250),
+            (100_000, 0),
+        ] {
             assert_eq!(flap.points(secs(at), &SETTINGS), points, "{at}");
         }
     }

@@ -42,13 +42,22 @@ pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
 
 /// Takes the statuses from the first answer of the catalog.
 pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
-    let Inheritance::AwaitsCatalog(unknown) = &mut state.inheritance else { return };
+    let Inheritance::AwaitsCatalog(unknown) = &mut state.inheritance else {
+        return;
+    };
     let mut unknown = std::mem::take(unknown);
     unknown.retain(|id| state.checks.get(id).is_some_and(lacks_result));
     for id in &unknown {
         // A read of another node may have failed only because no server was known yet.
-        if state.checks.get(id).is_some_and(|check| matches!(check.plan.run, Run::Follow(..))) {
-            state.schedule.timers.set(Timer::Follow(id.clone()), state.now);
+        if state
+            .checks
+            .get(id)
+            .is_some_and(|check| matches!(check.plan.run, Run::Follow(..)))
+        {
+            state
+                .schedule
+                .timers
+                .set(Timer::Follow(id.clone()), state.now);
         }
     }
     for row in &snapshot.checks {
@@ -61,17 +70,28 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     unknown.retain(|id| !state.checks.get(id).is_some_and(is_ttl));
     for timer in unknown.iter().cloned().map(Timer::Run) {
         if state.schedule.timers.get(&timer).is_some() {
-            state.schedule.timers.set(timer, state.now.max(FIRST_RUN_AT));
+            state
+                .schedule
+                .timers
+                .set(timer, state.now.max(FIRST_RUN_AT));
         }
     }
-    state.schedule.timers.set(Timer::FirstResults, state.now + RESULTS_WAIT_MAX);
+    state
+        .schedule
+        .timers
+        .set(Timer::FirstResults, state.now + RESULTS_WAIT_MAX);
     state.inheritance = Inheritance::AwaitsResults(unknown);
 }
 
 /// Ends the wait once the last of the checks has a result.
 pub(crate) fn count_results(state: &mut State) {
-    let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else { return };
-    while unknown.first().is_some_and(|id| !state.checks.get(id).is_some_and(lacks_result)) {
+    let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else {
+        return;
+    };
+    while unknown
+        .first()
+        .is_some_and(|id| !state.checks.get(id).is_some_and(lacks_result))
+    {
         unknown.pop_first();
     }
     if unknown.is_empty() {

@@ -28,9 +28,18 @@ pub(crate) fn assign_listeners(state: &mut State) {
     let mut used: SortedSet<u16> = ports.values().copied().collect();
     for (id, host) in exposed {
         let current_port = ports.get(&id).copied();
-        let free = || state.settings.proxy_ports.expose.clone().find(|port| !used.contains(port));
+        let free = || {
+            state
+                .settings
+                .proxy_ports
+                .expose
+                .clone()
+                .find(|port| !used.contains(port))
+        };
         let Some(port) = current_port.or_else(free) else {
-            state.effects.push(Effect::Note(Note::NotExposed { check: id.clone() }));
+            state
+                .effects
+                .push(Effect::Note(Note::NotExposed { check: id.clone() }));
             set_listener(state, &id, None);
             continue;
         };
@@ -46,7 +55,11 @@ fn checks_to_expose(state: &State) -> SortedMap<CheckId, String> {
     let mut exposed = SortedMap::new();
     for (service, host) in state.checks.exposes.proxies.values() {
         for id in state.checks.of_service(service) {
-            if state.checks.get(&id).is_some_and(|check| can_be_exposed(&check.plan.run)) {
+            if state
+                .checks
+                .get(&id)
+                .is_some_and(|check| can_be_exposed(&check.plan.run))
+            {
                 exposed.entry(id).or_insert_with(|| host.clone());
             }
         }
@@ -60,13 +73,18 @@ fn can_be_exposed(run: &Run) -> bool {
 }
 
 fn set_listener(state: &mut State, id: &CheckId, listener: Option<Listener>) {
-    let Some(check) = state.checks.get_mut(id) else { return };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
     if check.listener == listener {
         return;
     }
     let exposed = listener.as_ref().map(|listener| {
         let exposed_port = listener.port.into();
-        OtherFields::of(&HealthCheck { exposed_port, ..HealthCheck::default() })
+        OtherFields::of(&HealthCheck {
+            exposed_port,
+            ..HealthCheck::default()
+        })
     });
     Arc::make_mut(&mut check.row).other = exposed.unwrap_or_default();
     check.listener = listener;

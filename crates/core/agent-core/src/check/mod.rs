@@ -93,7 +93,9 @@ impl Check {
 
     /// How long it may be critical before its service is removed, if the service is ever removed.
     pub fn remove_after(&self) -> Option<Duration> {
-        self.plan.remove_after.filter(|_| !self.persisted.service.is_empty())
+        self.plan
+            .remove_after
+            .filter(|_| !self.persisted.service.is_empty())
     }
 
     /// Copies the name and tags of the service to the row. Only a registration of the check does

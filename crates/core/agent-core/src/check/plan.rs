@@ -115,12 +115,26 @@ impl CheckKind {
             (!check.tcp.is_empty(), CheckKind::Tcp, "tcp"),
             (!check.udp.is_empty(), CheckKind::Udp, "udp"),
             (is_alias, CheckKind::Alias, "alias"),
-            (!check.docker_container_id.is_empty(), CheckKind::Docker, "docker"),
-            (has_args(&check.args) || has_args(&check.script_args), CheckKind::Script, "script"),
+            (
+                !check.docker_container_id.is_empty(),
+                CheckKind::Docker,
+                "docker",
+            ),
+            (
+                has_args(&check.args) || has_args(&check.script_args),
+                CheckKind::Script,
+                "script",
+            ),
             (!check.h2ping.is_empty(), CheckKind::H2ping, "h2ping"),
-            (!check.os_service.is_empty(), CheckKind::OsService, "os_service"),
+            (
+                !check.os_service.is_empty(),
+                CheckKind::OsService,
+                "os_service",
+            ),
         ];
-        named.into_iter().find_map(|(is, kind, name)| is.then_some((kind, name)))
+        named
+            .into_iter()
+            .find_map(|(is, kind, name)| is.then_some((kind, name)))
     }
 }
 
@@ -135,11 +149,16 @@ pub(crate) fn plan(
     allowed: CheckLimits,
 ) -> Result<CheckPlan, RequestError> {
     let kind = CheckKind::of(check);
-    let target = scope.target.filter(|_| kind.is_none() && check.interval > GoDuration::ZERO);
+    let target = scope
+        .target
+        .filter(|_| kind.is_none() && check.interval > GoDuration::ZERO);
     refuse_contradictions(check, kind.is_some() || target.is_some())?;
     let (kind, run) = match (kind, target) {
         (None, Some(target)) => {
-            let spec = ProbeSpec::Tcp(TcpProbe { address: target.to_owned(), tls: None });
+            let spec = ProbeSpec::Tcp(TcpProbe {
+                address: target.to_owned(),
+                tls: None,
+            });
             ("tcp", probe(check, spec, true))
         }
         (Some((kind, name)), _) => (name, run(check, kind, allowed)?),
@@ -178,24 +197,45 @@ pub(crate) fn adjustments(
 ) -> impl Iterator<Item = Note> {
     let configured = given.interval.to_std();
     let interval = match plan.run {
-        Run::Probe(ProbePlan { every, .. }) if configured < every => {
-            Some(Note::IntervalRaised { check: id.clone(), configured, every })
-        }
+        Run::Probe(ProbePlan { every, .. }) if configured < every => Some(Note::IntervalRaised {
+            check: id.clone(),
+            configured,
+            every,
+        }),
         _ => None,
     };
     let (configured_bytes, used_bytes) = (given.output_max_size, plan.output_bytes_max);
-    let output = (usize::try_from(configured_bytes).is_ok_and(|bytes| bytes > used_bytes))
-        .then(|| Note::OutputLimitLowered { check: id.clone(), configured_bytes, used_bytes });
+    let output =
+        (usize::try_from(configured_bytes).is_ok_and(|bytes| bytes > used_bytes)).then(|| {
+            Note::OutputLimitLowered {
+                check: id.clone(),
+                configured_bytes,
+                used_bytes,
+            }
+        });
     let configured = given.deregister_critical_service_after.to_std();
-    let removal = (plan.remove_after.filter(|used| configured < *used))
-        .map(|used| Note::RemovalDelayed { check: id.clone(), configured, used });
+    let removal =
+        (plan.remove_after.filter(|used| configured < *used)).map(|used| Note::RemovalDelayed {
+            check: id.clone(),
+            configured,
+            used,
+        });
     [interval, output, removal].into_iter().flatten()
 }
 
 fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), RequestError> {
-    let (has_interval, has_ttl) = (check.interval > GoDuration::ZERO, check.ttl > GoDuration::ZERO);
-    let without_ttl = CheckDefinition { ttl: GoDuration::ZERO, ..check.clone() };
-    let is_timed = !matches!(CheckKind::of(&without_ttl), None | Some((CheckKind::Alias, _)));
+    let (has_interval, has_ttl) = (
+        check.interval > GoDuration::ZERO,
+        check.ttl > GoDuration::ZERO,
+    );
+    let without_ttl = CheckDefinition {
+        ttl: GoDuration::ZERO,
+        ..check.clone()
+    };
+    let is_timed = !matches!(
+        CheckKind::of(&without_ttl),
+        None | Some((CheckKind::Alias, _))
+    );
     let text = if has_interval && has_ttl {
         messages::CHECK_INTERVAL_AND_TTL
     } else if is_timed && !has_interval {
@@ -224,18 +264,26 @@ fn run(
         CheckKind::Ttl => return Ok(Run::Ttl(check.ttl.to_std())),
         CheckKind::Alias => return Ok(alias(check)),
         CheckKind::OsService => {
-            return Err(RequestError::Refused(messages::OS_SERVICE_UNSUPPORTED.to_owned()));
+            return Err(RequestError::Refused(
+                messages::OS_SERVICE_UNSUPPORTED.to_owned(),
+            ));
         }
         CheckKind::Http => ProbeSpec::Http(http(check)),
         CheckKind::Tcp => {
             let tls = check.tcp_use_tls.then(|| tls(check));
-            ProbeSpec::Tcp(TcpProbe { address: check.tcp.clone(), tls })
+            ProbeSpec::Tcp(TcpProbe {
+                address: check.tcp.clone(),
+                tls,
+            })
         }
         CheckKind::Udp => ProbeSpec::Udp(check.udp.clone()),
         CheckKind::Grpc => ProbeSpec::Grpc(grpc(check)),
         CheckKind::H2ping => {
             let tls = check.h2ping_use_tls.unwrap_or(true).then(|| tls(check));
-            ProbeSpec::H2ping(TcpProbe { address: check.h2ping.clone(), tls })
+            ProbeSpec::H2ping(TcpProbe {
+                address: check.h2ping.clone(),
+                tls,
+            })
         }
         CheckKind::Script => ProbeSpec::Script(args(check)),
         CheckKind::Docker if args(check).is_empty() => {
@@ -260,7 +308,10 @@ fn alias(check: &CheckDefinition) -> Run {
 /// The command of a script: `args`, or else the older `script_args`.
 fn args(check: &CheckDefinition) -> Vec<String> {
     let named = check.args.as_ref().filter(|args| !args.is_empty());
-    named.or(check.script_args.as_ref()).cloned().unwrap_or_default()
+    named
+        .or(check.script_args.as_ref())
+        .cloned()
+        .unwrap_or_default()
 }
 
 fn grpc(check: &CheckDefinition) -> GrpcProbe {
@@ -273,7 +324,11 @@ fn grpc(check: &CheckDefinition) -> GrpcProbe {
 }
 
 fn probe(check: &CheckDefinition, spec: ProbeSpec, eager: bool) -> Run {
-    let timeout = if spec.is_program() { PROGRAM_TIMEOUT } else { TIMEOUT };
+    let timeout = if spec.is_program() {
+        PROGRAM_TIMEOUT
+    } else {
+        TIMEOUT
+    };
     Run::Probe(ProbePlan {
         spec: Arc::new(spec),
         every: check.interval.to_std().max(INTERVAL_MIN),
@@ -297,7 +352,10 @@ fn http(check: &CheckDefinition) -> HttpProbe {
 }
 
 fn tls(check: &CheckDefinition) -> TlsProbe {
-    TlsProbe { server_name: check.tls_server_name.clone(), skip_verify: check.tls_skip_verify }
+    TlsProbe {
+        server_name: check.tls_server_name.clone(),
+        skip_verify: check.tls_skip_verify,
+    }
 }
 
 fn positive(span: GoDuration) -> Option<Duration> {

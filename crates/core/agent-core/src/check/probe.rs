@@ -60,7 +60,11 @@ impl ProbeSpec {
         let (authority, default) = match self {
             ProbeSpec::Http(probe) => {
                 let (scheme, rest) = probe.url.split_once("://")?;
-                let default = if scheme.eq_ignore_ascii_case("https") { 443 } else { 80 };
+                let default = if scheme.eq_ignore_ascii_case("https") {
+                    443
+                } else {
+                    80
+                };
                 (rest.split(['/', '?', '#']).next()?, Some(default))
             }
             ProbeSpec::Tcp(probe) | ProbeSpec::H2ping(probe) => (probe.address.as_str(), None),
@@ -70,7 +74,9 @@ impl ProbeSpec {
         };
         // The colons of an IPv6 address are in brackets.
         let after = authority.rsplit(']').next()?;
-        after.rsplit_once(':').map_or(default, |(_, port)| port.parse().ok())
+        after
+            .rsplit_once(':')
+            .map_or(default, |(_, port)| port.parse().ok())
     }
 }
 
@@ -134,9 +140,18 @@ mod tests {
 
     #[test]
     fn the_port_is_that_of_the_target() {
-        let http =
-            |url: &str| ProbeSpec::Http(HttpProbe { url: url.into(), ..HttpProbe::default() });
-        let tcp = |address: &str| ProbeSpec::Tcp(TcpProbe { address: address.into(), tls: None });
+        let http = |url: &str| {
+            ProbeSpec::Http(HttpProbe {
+                url: url.into(),
+                ..HttpProbe::default()
+            })
+        };
+        let tcp = |address: &str| {
+            ProbeSpec::Tcp(TcpProbe {
+                address: address.into(),
+                tls: None,
+            })
+        };
         for (spec, expected) in [
             (http("http://a:81/health?x=:1"), Some(81)),
             (http("HTTPS://a/health"), Some(443)),

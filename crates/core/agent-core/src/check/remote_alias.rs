@@ -28,12 +28,19 @@ const RETRY: Duration = Duration::from_secs(15);
 /// Reads the node, unless a read is under way.
 pub(crate) fn on_due(state: &mut State, id: &CheckId) {
     let now = state.now;
-    let Some(check) = state.checks.get_mut(id) else { return };
-    let Run::Follow(node, _) = &check.plan.run else { return };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
+    let Run::Follow(node, _) = &check.plan.run else {
+        return;
+    };
     if check.history.run_state != RunState::Idle {
         return;
     }
-    check.history.run_state = RunState::Running { due: now, began: now };
+    check.history.run_state = RunState::Running {
+        due: now,
+        began: now,
+    };
     let follow = Follow {
         check: id.clone(),
         generation: check.generation,
@@ -47,12 +54,18 @@ pub(crate) fn on_due(state: &mut State, id: &CheckId) {
 pub(crate) fn on_followed(state: &mut State, followed: FollowResult) {
     let id = followed.check;
     let now = state.now;
-    let Some(check) = state.checks.get_mut(&id) else { return };
-    let RunState::Running { began, .. } = check.history.run_state else { return };
+    let Some(check) = state.checks.get_mut(&id) else {
+        return;
+    };
+    let RunState::Running { began, .. } = check.history.run_state else {
+        return;
+    };
     if check.generation != followed.generation {
         return;
     }
-    let Run::Follow(node, service) = check.plan.run.clone() else { return };
+    let Run::Follow(node, service) = check.plan.run.clone() else {
+        return;
+    };
     check.history.run_state = RunState::Idle;
     let (status, output, next) = match followed.found {
         Ok(found) => {
@@ -62,7 +75,11 @@ pub(crate) fn on_followed(state: &mut State, followed: FollowResult) {
         }
         Err(why) => {
             check.history.seen = SeenIndexes::default();
-            (CheckStatus::Critical, messages::alias_not_read(node.as_str(), &why), now + RETRY)
+            (
+                CheckStatus::Critical,
+                messages::alias_not_read(node.as_str(), &why),
+                now + RETRY,
+            )
         }
     };
     state.schedule.timers.set(Timer::Follow(id.clone()), next);
@@ -75,6 +92,9 @@ fn judge(found: &FollowedNode, node: &NodeName, service: &ServiceId) -> (CheckSt
         return (CheckStatus::Critical, text);
     }
     let concerns = |of: &ServiceId| of.is_empty() || of == service;
-    let checks = found.checks.iter().filter(|check| concerns(&check.service_id));
+    let checks = found
+        .checks
+        .iter()
+        .filter(|check| concerns(&check.service_id));
     worst(checks.map(AsRef::as_ref))
 }

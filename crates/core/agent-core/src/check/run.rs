@@ -42,11 +42,15 @@ const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 
 /// Starts a check that was just registered, or that has a new target.
 pub(crate) fn begin(state: &mut State, id: &CheckId) {
-    let Some(check) = state.checks.get_mut(id) else { return };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
     check.is_last_chance = false;
     match &check.plan.run {
         Run::Probe(probe) if probe.eager => {
-            check.stage = Stage::Starting { until: state.now + probe.every };
+            check.stage = Stage::Starting {
+                until: state.now + probe.every,
+            };
             state.schedule.timers.remove(&Timer::Remove(id.clone()));
             state.schedule.timers.set(Timer::Run(id.clone()), state.now);
             return;
@@ -59,9 +63,15 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
             let latest = FIRST_RUN_WAIT_MIN + state.schedule.random(spread);
             let earliest = state.settings.check_delays.first_run.min(every);
             let wait = state.schedule.random(every).min(latest).max(earliest);
-            state.schedule.timers.set(Timer::Run(id.clone()), state.now + wait);
+            state
+                .schedule
+                .timers
+                .set(Timer::Run(id.clone()), state.now + wait);
         }
-        Run::Follow(..) => state.schedule.timers.set(Timer::Follow(id.clone()), state.now),
+        Run::Follow(..) => state
+            .schedule
+            .timers
+            .set(Timer::Follow(id.clone()), state.now),
         Run::Alias(target) => {
             let target = target.clone();
             state.checks.aliases.due.insert(target);
@@ -85,9 +95,16 @@ pub(crate) fn hurry(state: &mut State, service: &ServiceId) {
 /// Runs the probes of the proxies whose notes change at once, so that the catalog learns of it.
 pub(crate) fn renew_notes(state: &mut State, notes: &BTreeMap<ServiceId, String>) {
     let known = &state.proxies.notes;
-    let changed = known.keys().chain(notes.keys()).filter(|id| known.get(*id) != notes.get(*id));
+    let changed = known
+        .keys()
+        .chain(notes.keys())
+        .filter(|id| known.get(*id) != notes.get(*id));
     for id in changed.flat_map(|proxy| state.checks.of_service(proxy)) {
-        if state.checks.get(&id).is_some_and(|check| matches!(check.plan.run, Run::Probe(_))) {
+        if state
+            .checks
+            .get(&id)
+            .is_some_and(|check| matches!(check.plan.run, Run::Probe(_)))
+        {
             state.schedule.timers.set(Timer::Run(id), state.now);
         }
     }
@@ -95,14 +112,22 @@ pub(crate) fn renew_notes(state: &mut State, notes: &BTreeMap<ServiceId, String>
 
 /// A client has registered this check again: restart the timers of its removal and its TTL.
 pub(crate) fn renew(state: &mut State, id: &CheckId) {
-    let Some(check) = state.checks.get(id) else { return };
+    let Some(check) = state.checks.get(id) else {
+        return;
+    };
     let remove = Timer::Remove(id.clone());
-    match check.remove_after().filter(|_| check.judged == CheckStatus::Critical) {
+    match check
+        .remove_after()
+        .filter(|_| check.judged == CheckStatus::Critical)
+    {
         Some(after) => state.schedule.timers.set(remove, state.now + after),
         None => state.schedule.timers.remove(&remove),
     }
     if let Run::Ttl(ttl) = check.plan.run {
-        state.schedule.timers.set(Timer::Ttl(id.clone()), state.now + ttl);
+        state
+            .schedule
+            .timers
+            .set(Timer::Ttl(id.clone()), state.now + ttl);
     }
     if let Some(check) = state.checks.get_mut(id) {
         check.is_last_chance = false;
@@ -111,7 +136,9 @@ pub(crate) fn renew(state: &mut State, id: &CheckId) {
 
 /// A check was due at `due`: request its probe, unless one is under way or too many others are.
 pub(crate) fn on_due(state: &mut State, id: &CheckId, due: Duration) {
-    let Some(check) = state.checks.get_mut(id) else { return };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
     if check.history.run_state != RunState::Idle || !matches!(check.plan.run, Run::Probe(_)) {
         return;
     }
@@ -122,7 +149,11 @@ pub(crate) fn on_due(state: &mut State, id: &CheckId, due: Duration) {
 /// Starts waiting checks, as many as the limits allow.
 pub(crate) fn start_waiting(state: &mut State) {
     while let Some((id, generation)) = state.schedule.limiter.next() {
-        if state.checks.get(&id).is_some_and(|check| check.generation == generation) {
+        if state
+            .checks
+            .get(&id)
+            .is_some_and(|check| check.generation == generation)
+        {
             start(state, &id);
         }
     }
@@ -130,18 +161,34 @@ pub(crate) fn start_waiting(state: &mut State) {
 
 /// Requests the probe of a check that is due, if the limits allow it.
 fn start(state: &mut State, id: &CheckId) {
-    let Some(check) = state.checks.get_mut(id) else { return };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
     let (RunState::Queued { due }, Run::Probe(probe)) = (check.history.run_state, &check.plan.run)
     else {
         return;
     };
-    let was_slow = check.history.last.as_ref().is_some_and(|last| last.took >= SLOW);
-    let lane = Lane { is_program: probe.spec.is_program(), is_slow: was_slow };
+    let was_slow = check
+        .history
+        .last
+        .as_ref()
+        .is_some_and(|last| last.took >= SLOW);
+    let lane = Lane {
+        is_program: probe.spec.is_program(),
+        is_slow: was_slow,
+    };
     state.schedule.timers.remove(&Timer::Run(id.clone()));
-    if !state.schedule.limiter.enter((id.clone(), check.generation), lane) {
+    if !state
+        .schedule
+        .limiter
+        .enter((id.clone(), check.generation), lane)
+    {
         return;
     }
-    check.history.run_state = RunState::Running { due, began: state.now };
+    check.history.run_state = RunState::Running {
+        due,
+        began: state.now,
+    };
     let request = ProbeRequest {
         check: id.clone(),
         generation: check.generation,
@@ -155,12 +202,20 @@ fn start(state: &mut State, id: &CheckId) {
 /// A probe has ended.
 pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let id = result.check;
-    if !state.schedule.limiter.leave(&(id.clone(), result.generation)) {
+    if !state
+        .schedule
+        .limiter
+        .leave(&(id.clone(), result.generation))
+    {
         return;
     }
     let now = state.now;
-    let Some(check) = state.checks.get_mut(&id) else { return };
-    let RunState::Running { due, began } = check.history.run_state else { return };
+    let Some(check) = state.checks.get_mut(&id) else {
+        return;
+    };
+    let RunState::Running { due, began } = check.history.run_state else {
+        return;
+    };
     if check.generation != result.generation {
         return;
     }
@@ -168,8 +223,15 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let late = began.saturating_sub(due) + result.waited;
     let began = began + result.waited;
     let found = result.status.clone();
-    check.history.last = Some(LastRun { began, late, took: result.took, found });
-    let Run::Probe(ProbePlan { every, .. }) = check.plan.run else { return };
+    check.history.last = Some(LastRun {
+        began,
+        late,
+        took: result.took,
+        found,
+    });
+    let Run::Probe(ProbePlan { every, .. }) = check.plan.run else {
+        return;
+    };
     let has_failed = is_failure(&result.status);
     let (stage, next) = match check.stage {
         Stage::Starting { until } if has_failed && began < until => {
@@ -189,8 +251,9 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let limit = check.plan.output_bytes_max + PROBE_TEXT_BYTES;
     let mut output = cut(result.output, limit);
     let note = state.proxies.notes.get(&check.row.service_id);
-    let has_other_note =
-        note.map_or(check.history.had_note, |note| !check.row.output.ends_with(note));
+    let has_other_note = note.map_or(check.history.had_note, |note| {
+        !check.row.output.ends_with(note)
+    });
     check.history.had_note = note.is_some();
     if let Some(note) = note {
         output = format!("{output}\n{note}");
@@ -226,7 +289,12 @@ fn next_due(due: Duration, now: Duration, every: Duration) -> Duration {
 pub(crate) fn on_report(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
     if let Some(check) = state.checks.get_mut(id) {
         let (late, took) = (Duration::ZERO, Duration::ZERO);
-        check.history.last = Some(LastRun { began: state.now, late, took, found: status.clone() });
+        check.history.last = Some(LastRun {
+            began: state.now,
+            late,
+            took,
+            found: status.clone(),
+        });
     }
     let is_critical = status == CheckStatus::Critical;
     on_judged(state, id, &status.clone(), status, output);
@@ -238,7 +306,9 @@ pub(crate) fn on_report(state: &mut State, id: &CheckId, status: CheckStatus, ou
 /// A check has been critical for `deregister_critical_service_after`. If it has a probe, it runs
 /// once more, and only a failure removes the service.
 pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
-    let Some(check) = state.checks.get_mut(id) else { return };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
     if check.judged != CheckStatus::Critical {
         return;
     }
@@ -270,11 +340,22 @@ pub(crate) fn on_suspended(state: &mut State, span: Duration) {
 /// How long the machine may have been suspended: zero, unless the next timer is very late. Then all
 /// the time since the last step counts, because it is better to remove a service late than early.
 pub(crate) fn suspended(state: &State, now: Duration) -> Duration {
-    let Some(due) = state.schedule.timers.earliest().map(|due| due.max(state.now)) else {
+    let Some(due) = state
+        .schedule
+        .timers
+        .earliest()
+        .map(|due| due.max(state.now))
+    else {
         return Duration::ZERO;
     };
-    let is_late = now.checked_sub(due).is_some_and(|late| late > SUSPENDED_AFTER);
-    if is_late { now.saturating_sub(state.now) } else { Duration::ZERO }
+    let is_late = now
+        .checked_sub(due)
+        .is_some_and(|late| late > SUSPENDED_AFTER);
+    if is_late {
+        now.saturating_sub(state.now)
+    } else {
+        Duration::ZERO
+    }
 }
 
 /// Keeps a short timer while a TTL or a removal timer runs. Without it, a suspension before the
@@ -283,14 +364,21 @@ pub(crate) fn watch_for_suspend(state: &mut State) {
     if pausing(&state.schedule.timers).next().is_some()
         && state.schedule.timers.get(&Timer::SuspendCheck).is_none()
     {
-        state.schedule.timers.set(Timer::SuspendCheck, state.now + SUSPENDED_AFTER);
+        state
+            .schedule
+            .timers
+            .set(Timer::SuspendCheck, state.now + SUSPENDED_AFTER);
     }
 }
 
 /// Starts the removal timer, unless it runs already.
 fn arm_removal(state: &mut State, id: &CheckId) {
-    let Some(check) = state.checks.get(id) else { return };
-    let Some(after) = check.remove_after() else { return };
+    let Some(check) = state.checks.get(id) else {
+        return;
+    };
+    let Some(after) = check.remove_after() else {
+        return;
+    };
     let timer = Timer::Remove(id.clone());
     if !check.is_last_chance && state.schedule.timers.get(&timer).is_none() {
         state.schedule.timers.set(timer, state.now + after);
@@ -299,7 +387,9 @@ fn arm_removal(state: &mut State, id: &CheckId) {
 
 /// Sets the status of an alias check, computed from the checks that it follows.
 pub(crate) fn follow(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
-    let Some(check) = state.checks.get(id) else { return };
+    let Some(check) = state.checks.get(id) else {
+        return;
+    };
     if check.judged == status && check.row.output == output {
         return;
     }
@@ -308,7 +398,9 @@ pub(crate) fn follow(state: &mut State, id: &CheckId, status: CheckStatus, outpu
 
 /// Gives a check without a result the status that another agent has found for it.
 pub(crate) fn inherit(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
-    let Some(check) = state.checks.get_mut(id) else { return };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
     check.judged = status;
     publish_status(state, id, output);
 }
@@ -323,7 +415,9 @@ fn on_judged(
     output: String,
 ) {
     let now = state.now;
-    let Some(check) = state.checks.get_mut(id) else { return };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
     let is_first = check.history.count(found);
     let before = std::mem::replace(&mut check.judged, status);
     if before != check.judged && !is_first {
@@ -333,10 +427,16 @@ fn on_judged(
             let points = check.flap.points(now, settings);
             if check.flap.is_held {
                 let reuse_at = now + check.flap.reuse_in(now, settings);
-                state.schedule.timers.set(Timer::Reuse(id.clone()), reuse_at);
+                state
+                    .schedule
+                    .timers
+                    .set(Timer::Reuse(id.clone()), reuse_at);
             }
             if is_new {
-                state.effects.push(Effect::Note(Note::Held { check: id.clone(), points }));
+                state.effects.push(Effect::Note(Note::Held {
+                    check: id.clone(),
+                    points,
+                }));
             }
         }
     }
@@ -345,13 +445,20 @@ fn on_judged(
 
 /// Publishes the status by the results. While the check is held, a worse published status stays.
 fn publish_status(state: &mut State, id: &CheckId, output: String) {
-    let Some(check) = state.checks.get_mut(id) else { return };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
     if check.judged != CheckStatus::Critical {
         check.is_last_chance = false;
         state.schedule.timers.remove(&Timer::Remove(id.clone()));
     }
     let keeps_worse = check.flap.is_held && severity(&check.row.status) > severity(&check.judged);
-    let status = if keeps_worse { &check.row.status } else { &check.judged }.clone();
+    let status = if keeps_worse {
+        &check.row.status
+    } else {
+        &check.judged
+    }
+    .clone();
     set_status(state, id, status, output);
 }
 
@@ -366,22 +473,35 @@ fn severity(status: &CheckStatus) -> u8 {
 /// Releases a held check that has been stable for long enough, and publishes its real status.
 pub(crate) fn on_reuse(state: &mut State, id: &CheckId) {
     let (now, flap) = (state.now, state.settings.flap);
-    let (Some(check), Some(settings)) = (state.checks.get_mut(id), &flap) else { return };
+    let (Some(check), Some(settings)) = (state.checks.get_mut(id), &flap) else {
+        return;
+    };
     let wait = check.flap.reuse_in(now, settings);
     if !wait.is_zero() {
-        state.schedule.timers.set(Timer::Reuse(id.clone()), now + wait);
+        state
+            .schedule
+            .timers
+            .set(Timer::Reuse(id.clone()), now + wait);
         return;
     }
     check.flap.is_held = false;
     let output = check.row.output.clone();
-    state.effects.push(Effect::Note(Note::Released { check: id.clone() }));
+    state
+        .effects
+        .push(Effect::Note(Note::Released { check: id.clone() }));
     publish_status(state, id, output);
 }
 
 /// Sets the status and output for readers and the catalog.
 fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
-    let Some(check) = state.checks.get_mut(id) else { return };
-    let output = if state.settings.discard_check_output { String::new() } else { output };
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
+    let output = if state.settings.discard_check_output {
+        String::new()
+    } else {
+        output
+    };
     let is_other_status = check.row.status != status;
     if !is_other_status && check.row.output == output {
         return;
@@ -407,11 +527,22 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
 }
 
 fn remove_service(state: &mut State, id: &CheckId) {
-    let Some(check) = state.checks.get(id) else { return };
-    let Some(registered) = state.services.get(&check.persisted.service) else { return };
-    let (service, name) = (check.persisted.service.clone(), registered.row.service.clone());
+    let Some(check) = state.checks.get(id) else {
+        return;
+    };
+    let Some(registered) = state.services.get(&check.persisted.service) else {
+        return;
+    };
+    let (service, name) = (
+        check.persisted.service.clone(),
+        registered.row.service.clone(),
+    );
     if register::remove_service(state, &service).is_ok() {
-        let note = Note::ServiceRemoved { service, name, check: id.clone() };
+        let note = Note::ServiceRemoved {
+            service,
+            name,
+            check: id.clone(),
+        };
         state.effects.push(Effect::Note(note));
     }
 }

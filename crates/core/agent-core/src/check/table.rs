@@ -70,7 +70,9 @@ impl CheckTable {
 
     /// Removes a check; false if there is none.
     pub fn remove(&mut self, id: &CheckId) -> bool {
-        let Some(check) = self.by_id.remove(id) else { return false };
+        let Some(check) = self.by_id.remove(id) else {
+            return false;
+        };
         let service = check.persisted.service;
         if let Run::Alias(target) = check.plan.run {
             self.aliases.of.remove(&(target, id.clone()));
@@ -88,6 +90,8 @@ pub(crate) fn checks_of(
     service: &ServiceId,
 ) -> Vec<CheckId> {
     let first = (service.clone(), CheckId::default());
-    let of_service = index.iter_from(Included(&first)).take_while(|(of, _)| of == service);
+    let of_service = index
+        .iter_from(Included(&first))
+        .take_while(|(of, _)| of == service);
     of_service.map(|(_, id)| id.clone()).collect()
 }

@@ -31,7 +31,10 @@ pub(crate) struct Streak {
 impl Thresholds {
     /// The counters start at their thresholds, so that the first result takes effect at once.
     pub fn begin(&self) -> Streak {
-        Streak { successes: self.success_before_passing, failures: self.failures_before_critical }
+        Streak {
+            successes: self.success_before_passing,
+            failures: self.failures_before_critical,
+        }
     }
 
     /// The status after a result; none if it does not change.

@@ -18,14 +18,20 @@ use crate::state::State;
 /// A client reports the status of a TTL check.
 pub(crate) fn on_update(state: &mut State, update: TtlUpdate) -> Result<(), RequestError> {
     if let CheckStatus::Other(status) = &update.status {
-        return Err(RequestError::Invalid(messages::invalid_check_status(status)));
+        return Err(RequestError::Invalid(messages::invalid_check_status(
+            status,
+        )));
     }
     let id = update.check;
     let Some(check) = state.checks.get(&id) else {
-        return Err(RequestError::NotFound(messages::unknown_check_id(id.as_str())));
+        return Err(RequestError::NotFound(messages::unknown_check_id(
+            id.as_str(),
+        )));
     };
     let Run::Ttl(ttl) = check.plan.run else {
-        return Err(RequestError::Refused(messages::check_has_no_ttl(id.as_str())));
+        return Err(RequestError::Refused(messages::check_has_no_ttl(
+            id.as_str(),
+        )));
     };
     let limit = check.plan.output_bytes_max;
     let (bytes, full) = (update.output.len(), update.output);
@@ -33,7 +39,10 @@ pub(crate) fn on_update(state: &mut State, update: TtlUpdate) -> Result<(), Requ
         true => messages::ttl_output_cut(&cut(full, limit), limit, bytes),
         false => full,
     };
-    state.schedule.timers.set(Timer::Ttl(id.clone()), state.now + ttl);
+    state
+        .schedule
+        .timers
+        .set(Timer::Ttl(id.clone()), state.now + ttl);
     state.journal.put_state(&id);
     on_report(state, &id, update.status, output);
     Ok(())
@@ -41,13 +50,18 @@ pub(crate) fn on_update(state: &mut State, update: TtlUpdate) -> Result<(), Requ
 
 /// No client has reported the status of a TTL check in time.
 pub(crate) fn on_expired(state: &mut State, id: &CheckId) {
-    let Some(check) = state.checks.get(id) else { return };
+    let Some(check) = state.checks.get(id) else {
+        return;
+    };
     let output = match check.row.status {
         // It expired before, and no client has updated it since: the output has the text already.
         CheckStatus::Critical if check.row.output.starts_with(messages::TTL_EXPIRED) => {
             check.row.output.clone()
         }
-        _ => cut(messages::ttl_expired(&check.row.output), check.plan.output_bytes_max),
+        _ => cut(
+            messages::ttl_expired(&check.row.output),
+            check.plan.output_bytes_max,
+        ),
     };
     state.journal.put_state(id);
     on_report(state, id, CheckStatus::Critical, output);

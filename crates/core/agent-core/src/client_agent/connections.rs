@@ -107,7 +107,10 @@ impl Connections {
 
     /// All connections to these servers.
     pub fn to(&self, servers: &BTreeSet<SocketAddr>) -> Vec<ConnectionId> {
-        let replaced = self.replaced.iter().map(|(connection, address)| (*connection, *address));
+        let replaced = self
+            .replaced
+            .iter()
+            .map(|(connection, address)| (*connection, *address));
         let all = replaced.chain(self.current).chain(self.dialled);
         all.filter(|(_, address)| servers.contains(address))
             .map(|(connection, _)| connection)
@@ -183,7 +186,11 @@ impl Connections {
         }
         self.last += 1;
         self.dialled = Some((ConnectionId(self.last), address));
-        let least = if self.is_remote { DIAL_REMOTE } else { Duration::ZERO };
+        let least = if self.is_remote {
+            DIAL_REMOTE
+        } else {
+            Duration::ZERO
+        };
         self.dialled_until = now + self.dial_time.max(least);
         self.dialled
     }
@@ -195,7 +202,9 @@ impl Connections {
         now: Duration,
         connection: ConnectionId,
     ) -> Option<Option<ConnectionId>> {
-        let dialled = self.dialled.take_if(|(dialled, _)| *dialled == connection)?;
+        let dialled = self
+            .dialled
+            .take_if(|(dialled, _)| *dialled == connection)?;
         let earlier = self.current.replace(dialled);
         self.replaced.extend(earlier);
         self.failed.clear();

@@ -135,8 +135,13 @@ impl<W> ServerRequests<W> {
     /// The time of the next call of [`ServerRequests::tick`], unless something happens before.
     pub fn next_deadline(&self) -> Option<Duration> {
         let first = self.deadlines.first().map(|(deadline, _)| *deadline);
-        let watch = self.is_connected().then(|| self.watch.next_deadline(self.oldest()));
-        [first, watch, self.connections.next_deadline()].into_iter().flatten().min()
+        let watch = self
+            .is_connected()
+            .then(|| self.watch.next_deadline(self.oldest()));
+        [first, watch, self.connections.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Sets the addresses of all servers. Connections to other clusters' servers end at once.
@@ -157,12 +162,19 @@ impl<W> ServerRequests<W> {
     pub fn begin(&mut self, now: Duration, kind: RequestKind, body: Bytes, caller: W) -> Ticket {
         self.last_number += 1;
         let caller_number = self.last_number;
-        let shared = if kind == RequestKind::Wait { self.waits.get(&body) } else { None };
+        let shared = if kind == RequestKind::Wait {
+            self.waits.get(&body)
+        } else {
+            None
+        };
         if let Some(number) = shared.copied()
             && let Some(request) = self.requests.get_mut(&number)
         {
             request.callers.insert(caller_number, caller);
-            return Ticket { number, caller: caller_number };
+            return Ticket {
+                number,
+                caller: caller_number,
+            };
         }
         let number = caller_number;
         match kind {
@@ -173,19 +185,33 @@ impl<W> ServerRequests<W> {
         self.bytes += body.len();
         let callers = BTreeMap::from([(caller_number, caller)]);
         let (begun_at, sent_to, sends, losses, deadline) = (now, BTreeSet::new(), 0, 0, None);
-        let request = Request { kind, body, callers, begun_at, sent_to, sends, losses, deadline };
+        let request = Request {
+            kind,
+            body,
+            callers,
+            begun_at,
+            sent_to,
+            sends,
+            losses,
+            deadline,
+        };
         self.requests.insert(number, request);
         self.set_deadline(number, now + self.server_wait);
         self.send(now, number);
         if !self.waits_for_server(kind) && self.connections.is_unreachable() {
             self.fail(number);
         }
-        Ticket { number, caller: caller_number }
+        Ticket {
+            number,
+            caller: caller_number,
+        }
     }
 
     /// Removes a caller that has gone. Without others, its request is cancelled.
     pub fn leave(&mut self, ticket: Ticket) {
-        let Some(request) = self.requests.get_mut(&ticket.number) else { return };
+        let Some(request) = self.requests.get_mut(&ticket.number) else {
+            return;
+        };
         request.callers.remove(&ticket.caller);
         if request.callers.is_empty()
             && let Some(request) = self.remove(ticket.number)
@@ -263,13 +289,18 @@ impl<W> ServerRequests<W> {
         connection: ConnectionId,
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
-        self.requests.get(&number).filter(|request| request.sent_to.contains(&connection))?;
+        self.requests
+            .get(&number)
+            .filter(|request| request.sent_to.contains(&connection))?;
         let mut request = self.remove(number)?;
         request.sent_to.remove(&connection);
         self.cancel(number, request.sent_to);
         self.release(connection);
         let is_uncertain = request.sends > 1;
-        Some(AnsweredRequest { callers: request.callers.into_values().collect(), is_uncertain })
+        Some(AnsweredRequest {
+            callers: request.callers.into_values().collect(),
+            is_uncertain,
+        })
     }
 
     /// A server has refused a request, or could not finish it. The same as
@@ -331,7 +362,9 @@ impl<W> ServerRequests<W> {
             }
         }
         moved.into_iter().for_each(|number| self.send(now, number));
-        earlier.into_iter().for_each(|earlier| self.release(earlier));
+        earlier
+            .into_iter()
+            .for_each(|earlier| self.release(earlier));
         self.tick(now);
     }
 
@@ -346,7 +379,11 @@ impl<W> ServerRequests<W> {
             if request.sent_to.remove(&connection) && request.sent_to.is_empty() {
                 request.losses += 1;
                 let may_repeat = request.losses < LOSSES_MAX && request.kind != RequestKind::Once;
-                let wait = if may_repeat { self.server_wait } else { Duration::ZERO };
+                let wait = if may_repeat {
+                    self.server_wait
+                } else {
+                    Duration::ZERO
+                };
                 lost.push((*number, (now + wait).min(request.begun_at + answer_wait)));
             }
         }
@@ -354,7 +391,10 @@ impl<W> ServerRequests<W> {
             self.set_deadline(number, deadline);
         }
         if self.connections.is_unreachable() {
-            let impatient = self.requests.iter().filter(|(_, it)| !self.waits_for_server(it.kind));
+            let impatient = self
+                .requests
+                .iter()
+                .filter(|(_, it)| !self.waits_for_server(it.kind));
             let impatient: Vec<u64> = impatient.map(|(number, _)| *number).collect();
             impatient.into_iter().for_each(|number| self.fail(number));
         }
@@ -375,14 +415,16 @@ impl<W> ServerRequests<W> {
             }
             if let Some(number) = self.watch.ask(now, oldest, self.last_number + 1) {
                 self.last_number = number;
-                self.effects.push(ServerEffect::AskStatus(connection, number));
+                self.effects
+                    .push(ServerEffect::AskStatus(connection, number));
             }
         }
         if let Some(late) = self.connections.late(now) {
             return self.give_up(now, late);
         }
         if let Some((connection, address)) = self.connections.dial(now) {
-            self.effects.push(ServerEffect::Connect(connection, address));
+            self.effects
+                .push(ServerEffect::Connect(connection, address));
         }
     }
 
@@ -417,19 +459,35 @@ impl<W> ServerRequests<W> {
 
     /// Ends the streams of these connections. The servers have ended them, or soon will.
     fn fail_streams(&mut self, is_lost: impl Fn(ConnectionId) -> bool) {
-        let streams = self.requests.iter_mut().filter(|(_, it)| it.kind == RequestKind::Stream);
+        let streams = self
+            .requests
+            .iter_mut()
+            .filter(|(_, it)| it.kind == RequestKind::Stream);
         let lost = streams.filter_map(|(number, request)| {
-            request.sent_to.extract_if(.., |id| is_lost(*id)).next().map(|_| *number)
+            request
+                .sent_to
+                .extract_if(.., |id| is_lost(*id))
+                .next()
+                .map(|_| *number)
         });
-        Vec::from_iter(lost).into_iter().for_each(|number| self.fail(number));
+        Vec::from_iter(lost)
+            .into_iter()
+            .for_each(|number| self.fail(number));
     }
 
     fn fail(&mut self, number: u64) {
-        let Some(request) = self.remove(number) else { return };
-        let failure = if request.sends > 0 { Failure::Lost } else { Failure::Unreachable };
+        let Some(request) = self.remove(number) else {
+            return;
+        };
+        let failure = if request.sends > 0 {
+            Failure::Lost
+        } else {
+            Failure::Unreachable
+        };
         self.cancel(number, request.sent_to);
         let callers = request.callers.into_values();
-        self.effects.extend(callers.map(|caller| ServerEffect::Fail(caller, failure)));
+        self.effects
+            .extend(callers.map(|caller| ServerEffect::Fail(caller, failure)));
     }
 
     /// Tells these servers that nobody waits for a request any more.
@@ -443,7 +501,9 @@ impl<W> ServerRequests<W> {
     /// Sets the time after which a request fails. A waiting query never does: its callers leave.
     fn set_deadline(&mut self, number: u64, deadline: Duration) {
         let request = self.requests.get_mut(&number);
-        let Some(request) = request.filter(|request| request.kind.ends()) else { return };
+        let Some(request) = request.filter(|request| request.kind.ends()) else {
+            return;
+        };
         if let Some(earlier) = request.deadline.replace(deadline) {
             self.deadlines.remove(&(earlier, number));
         }
@@ -452,8 +512,11 @@ impl<W> ServerRequests<W> {
 
     /// Ends a connection that another one has replaced, once it has no request.
     fn release(&mut self, connection: ConnectionId) {
-        let is_used =
-            || self.requests.values().any(|request| request.sent_to.contains(&connection));
+        let is_used = || {
+            self.requests
+                .values()
+                .any(|request| request.sent_to.contains(&connection))
+        };
         if self.connections.is_replaced(connection) && !is_used() {
             self.connections.forget(connection);
             self.effects.push(ServerEffect::Close(connection));
@@ -461,22 +524,41 @@ impl<W> ServerRequests<W> {
     }
 
     fn send_all(&mut self, now: Duration) {
-        let unsent = self.requests.iter().filter(|(_, request)| request.sent_to.is_empty());
+        let unsent = self
+            .requests
+            .iter()
+            .filter(|(_, request)| request.sent_to.is_empty());
         let unsent: Vec<u64> = unsent.map(|(number, _)| *number).collect();
         unsent.into_iter().for_each(|number| self.send(now, number));
     }
 
     fn send(&mut self, now: Duration, number: u64) {
-        let Some(connection) = self.connections.current() else { return };
-        let answered = self.writes.first().map_or(self.last_number, |first| first - 1);
+        let Some(connection) = self.connections.current() else {
+            return;
+        };
+        let answered = self
+            .writes
+            .first()
+            .map_or(self.last_number, |first| first - 1);
         let answer_wait = self.answer_wait();
-        let Some(request) = self.requests.get_mut(&number) else { return };
+        let Some(request) = self.requests.get_mut(&number) else {
+            return;
+        };
         request.sent_to.insert(connection);
         request.sends = request.sends.saturating_add(1);
         let deadline = request.begun_at + answer_wait;
         let remaining = deadline.saturating_sub(now);
-        let remaining = if request.kind.ends() { remaining } else { WAIT_MAX };
-        let sent = SentRequest { number, answered, remaining, body: request.body.clone() };
+        let remaining = if request.kind.ends() {
+            remaining
+        } else {
+            WAIT_MAX
+        };
+        let sent = SentRequest {
+            number,
+            answered,
+            remaining,
+            body: request.body.clone(),
+        };
         self.effects.push(ServerEffect::Send(connection, sent));
         self.set_deadline(number, deadline);
     }

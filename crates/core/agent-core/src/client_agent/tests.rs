@@ -21,7 +21,11 @@ fn server(number: u8) -> SocketAddr {
 
 fn requests(servers: u8) -> Requests {
     let mut requests = ServerRequests::new(SERVER_WAIT, [1; 32]);
-    requests.set_servers(seconds(1), (1..=servers).map(server).collect(), &BTreeSet::new());
+    requests.set_servers(
+        seconds(1),
+        (1..=servers).map(server).collect(),
+        &BTreeSet::new(),
+    );
     requests
 }
 
@@ -84,14 +88,21 @@ fn identical_waiting_queries_share_a_request_until_the_last_caller_leaves() {
     let (connection, _) = connect(&mut requests, now);
     requests.take_effects();
     let mut begin = |body: &'static str, caller| {
-        requests.begin(now, RequestKind::Wait, Bytes::from_static(body.as_bytes()), caller)
+        requests.begin(
+            now,
+            RequestKind::Wait,
+            Bytes::from_static(body.as_bytes()),
+            caller,
+        )
     };
     let tickets = [begin("web", 1), begin("web", 2), begin("db", 3)];
     let effects = requests.take_effects();
     assert_eq!(sent(&effects, connection).len(), 2, "{effects:?}");
     requests.leave(tickets[0]);
     assert_eq!(requests.take_effects(), []);
-    let answered = requests.answered(connection, tickets[1].number).expect("it waits");
+    let answered = requests
+        .answered(connection, tickets[1].number)
+        .expect("it waits");
     assert_eq!(answered.callers, [2]);
     requests.leave(tickets[2]);
     let cancelled = ServerEffect::Cancel(connection, tickets[2].number);
@@ -109,8 +120,14 @@ fn requests_go_on_at_another_server_when_theirs_ends() {
     requests.closed(seconds(2), first);
     let (second, other) = connect(&mut requests, seconds(2));
     assert_ne!(address, other);
-    assert_eq!(sent(&requests.take_effects(), second), [wait.number, write.number]);
-    assert!(requests.answered(first, write.number).is_none(), "the answer comes too late");
+    assert_eq!(
+        sent(&requests.take_effects(), second),
+        [wait.number, write.number]
+    );
+    assert!(
+        requests.answered(first, write.number).is_none(),
+        "the answer comes too late"
+    );
     let answered = requests.answered(second, write.number).expect("an answer");
     assert!(answered.callers == [2] && answered.is_uncertain);
 }
@@ -127,7 +144,10 @@ fn no_request_stays_with_a_server_of_another_cluster() {
     let foreign = BTreeSet::from([foreign]);
     requests.set_servers(seconds(3), [own_server].into(), &foreign);
     assert_eq!(requests.take_effects(), [ServerEffect::Close(first)]);
-    assert!(requests.answered(first, write.number).is_none(), "it was written elsewhere");
+    assert!(
+        requests.answered(first, write.number).is_none(),
+        "it was written elsewhere"
+    );
     // No server of the cluster answers.
     requests.set_servers(seconds(3), BTreeSet::new(), &[own_server].into());
     assert_eq!(requests.take_effects(), [ServerEffect::Close(second)]);
@@ -144,15 +164,25 @@ fn a_write_says_which_others_need_no_answer() {
     let mut requests = requests(1);
     let (connection, _) = connect(&mut requests, seconds(1));
     requests.take_effects();
-    let first = requests.begin(seconds(1), RequestKind::Write, "a".into(), 1).number;
+    let first = requests
+        .begin(seconds(1), RequestKind::Write, "a".into(), 1)
+        .number;
     requests.begin(seconds(1), RequestKind::Write, "b".into(), 2);
     requests.answered(connection, first);
-    let third = requests.begin(seconds(1), RequestKind::Write, "c".into(), 3).number;
-    let answered = requests.take_effects().into_iter().filter_map(|effect| match effect {
-        ServerEffect::Send(_, request) => Some(request.answered),
-        _ => None,
-    });
-    assert_eq!(answered.collect::<Vec<_>>(), [first - 1, first - 1, third - 2]);
+    let third = requests
+        .begin(seconds(1), RequestKind::Write, "c".into(), 3)
+        .number;
+    let answered = requests
+        .take_effects()
+        .into_iter()
+        .filter_map(|effect| match effect {
+            ServerEffect::Send(_, request) => Some(request.answered),
+            _ => None,
+        });
+    assert_eq!(
+        answered.collect::<Vec<_>>(),
+        [first - 1, first - 1, third - 2]
+    );
 }
 
 #[test]
@@ -163,7 +193,10 @@ fn without_servers_requests_fail_in_time_and_stale_reads_at_once() {
     requests.begin(seconds(1), RequestKind::Wait, "wait".into(), 3);
     for attempt in 1..=2 {
         let failed = failed(requests.take_effects());
-        assert!(failed.is_empty(), "not before all servers have failed: {failed:?}");
+        assert!(
+            failed.is_empty(),
+            "not before all servers have failed: {failed:?}"
+        );
         requests.closed(seconds(1), ConnectionId(attempt));
     }
     assert_eq!(failed(requests.take_effects()), [(2, Failure::Unreachable)]);
@@ -203,32 +236,66 @@ fn run_until(requests: &mut Requests, until: Duration) -> Vec<ServerEffect<u32>>
 fn the_requests_of_a_silent_server_go_to_another_one_too() {
     let mut requests = requests(2);
     let (first, address) = connect(&mut requests, seconds(1));
-    let [ServerEffect::AskStatus(_, number)] = requests.take_effects()[..] else { panic!() };
+    let [ServerEffect::AskStatus(_, number)] = requests.take_effects()[..] else {
+        panic!()
+    };
     requests.answered_status(seconds(1), number, true);
-    let read = requests.begin(seconds(2), RequestKind::Read, "read".into(), 1).number;
-    let write = requests.begin(seconds(2), RequestKind::Write, "write".into(), 2).number;
-    let login = requests.begin(seconds(2), RequestKind::Once, "login".into(), 3).number;
+    let read = requests
+        .begin(seconds(2), RequestKind::Read, "read".into(), 1)
+        .number;
+    let write = requests
+        .begin(seconds(2), RequestKind::Write, "write".into(), 2)
+        .number;
+    let login = requests
+        .begin(seconds(2), RequestKind::Once, "login".into(), 3)
+        .number;
     requests.take_effects();
     assert_eq!(requests.next_deadline(), Some(seconds(2) + SLOW_AFTER));
     requests.tick(seconds(2) + SLOW_AFTER);
-    assert!(matches!(requests.take_effects()[..], [ServerEffect::AskStatus(..)]));
+    assert!(matches!(
+        requests.take_effects()[..],
+        [ServerEffect::AskStatus(..)]
+    ));
     let silent_at = seconds(2) + SLOW_AFTER + SILENT_AFTER;
     assert_eq!(requests.next_deadline(), Some(silent_at));
     requests.tick(silent_at);
     let effects = requests.take_effects();
-    let [ServerEffect::Connect(second, other)] = effects[..] else { panic!("{effects:?}") };
+    let [ServerEffect::Connect(second, other)] = effects[..] else {
+        panic!("{effects:?}")
+    };
     assert_ne!(address, other);
     requests.connected(silent_at, second);
     assert_eq!(sent(&requests.take_effects(), second), [read, write]);
 
-    assert!(!requests.answered(first, login).expect("an answer").is_uncertain);
+    assert!(
+        !requests
+            .answered(first, login)
+            .expect("an answer")
+            .is_uncertain
+    );
 
     // The first answer counts, whoever gives it.
-    assert!(requests.answered(first, read).expect("an answer").is_uncertain);
-    assert_eq!(requests.take_effects(), [ServerEffect::Cancel(second, read)]);
-    assert!(requests.refused(first, write).is_none(), "another server works on it");
+    assert!(
+        requests
+            .answered(first, read)
+            .expect("an answer")
+            .is_uncertain
+    );
+    assert_eq!(
+        requests.take_effects(),
+        [ServerEffect::Cancel(second, read)]
+    );
+    assert!(
+        requests.refused(first, write).is_none(),
+        "another server works on it"
+    );
     assert_eq!(requests.take_effects(), [ServerEffect::Close(first)]);
-    assert!(requests.refused(second, write).expect("an answer").is_uncertain);
+    assert!(
+        requests
+            .refused(second, write)
+            .expect("an answer")
+            .is_uncertain
+    );
 }
 
 #[test]
@@ -239,12 +306,20 @@ fn a_write_is_certainly_not_applied_only_once_both_servers_have_declined_it() {
         requests.begin(now, RequestKind::Write, Bytes::new(), 1);
         let second = until_dialled(&mut requests, &mut now, true);
         requests.connected(now, second);
-        let [write] = sent(&requests.take_effects(), second)[..] else { panic!() };
+        let [write] = sent(&requests.take_effects(), second)[..] else {
+            panic!()
+        };
         match is_lost {
             true => requests.closed(now, first),
             false => assert!(requests.declined(first, write).is_none()),
         }
-        assert_eq!(requests.declined(second, write).expect("an answer").is_uncertain, is_lost);
+        assert_eq!(
+            requests
+                .declined(second, write)
+                .expect("an answer")
+                .is_uncertain,
+            is_lost
+        );
     }
 }
 
@@ -252,7 +327,10 @@ fn a_write_is_certainly_not_applied_only_once_both_servers_have_declined_it() {
 fn the_only_server_is_given_up_after_a_longer_silence() {
     let mut requests = requests(1);
     let (only, _) = connect(&mut requests, seconds(1));
-    assert!(matches!(requests.take_effects()[..], [ServerEffect::AskStatus(..)]));
+    assert!(matches!(
+        requests.take_effects()[..],
+        [ServerEffect::AskStatus(..)]
+    ));
     requests.tick(seconds(1) + SILENT_AFTER);
     assert_eq!(requests.take_effects(), []);
     requests.tick(seconds(1) + GONE_AFTER);
@@ -264,10 +342,14 @@ fn the_only_server_is_given_up_after_a_longer_silence() {
 fn a_server_that_answers_but_finishes_nothing_is_helped_by_others() {
     let mut requests = requests(3);
     let (first, _) = connect(&mut requests, seconds(1));
-    let write = requests.begin(seconds(1), RequestKind::Write, "write".into(), 1).number;
+    let write = requests
+        .begin(seconds(1), RequestKind::Write, "write".into(), 1)
+        .number;
     let undone_at = seconds(1) + UNDONE_FIRST;
     let mut effects = run_until(&mut requests, undone_at);
-    let Some(ServerEffect::Connect(second, _)) = effects.pop() else { panic!("{effects:?}") };
+    let Some(ServerEffect::Connect(second, _)) = effects.pop() else {
+        panic!("{effects:?}")
+    };
     requests.connected(undone_at, second);
     let effects = requests.take_effects();
     assert_eq!(sent(&effects, second), [write]);
@@ -283,7 +365,9 @@ fn help_comes_as_soon_each_time_if_it_helped_before() {
     for caller in 1..=6 {
         now += UNDONE_FIRST;
         let began_at = now;
-        let write = requests.begin(now, RequestKind::Write, "write".into(), caller).number;
+        let write = requests
+            .begin(now, RequestKind::Write, "write".into(), caller)
+            .number;
         let other = until_dialled(&mut requests, &mut now, true);
         assert_eq!(now, began_at + UNDONE_FIRST, "write {caller}");
         requests.connected(now, other);
@@ -294,7 +378,9 @@ fn help_comes_as_soon_each_time_if_it_helped_before() {
 #[test]
 fn a_server_that_does_not_accept_a_connection_is_given_up_soon() {
     let mut requests = requests(2);
-    let [ServerEffect::Connect(first, address)] = requests.take_effects()[..] else { panic!() };
+    let [ServerEffect::Connect(first, address)] = requests.take_effects()[..] else {
+        panic!()
+    };
     let until = requests.next_deadline().expect("a deadline");
     assert_eq!(until, seconds(2));
     requests.tick(until);
@@ -329,24 +415,40 @@ fn without_any_leader_a_request_fails_after_the_time_for_one() {
         requests.tick(now);
     };
     let waited = failed_at - seconds(1);
-    assert!(waited >= SERVER_WAIT && waited <= SERVER_WAIT + seconds(1), "{waited:?}");
+    assert!(
+        waited >= SERVER_WAIT && waited <= SERVER_WAIT + seconds(1),
+        "{waited:?}"
+    );
 }
 
 #[test]
 fn an_agent_moves_from_time_to_time_without_losing_a_request() {
     let mut requests = requests(3);
     let (first, _) = connect(&mut requests, seconds(1));
-    let wait = requests.begin(seconds(1), RequestKind::Wait, "wait".into(), 1).number;
+    let wait = requests
+        .begin(seconds(1), RequestKind::Wait, "wait".into(), 1)
+        .number;
     let mut now = seconds(1);
     let second = until_dialled(&mut requests, &mut now, true);
     assert!(now > seconds(60), "{now:?}");
-    let write = requests.begin(now, RequestKind::Write, "write".into(), 2).number;
+    let write = requests
+        .begin(now, RequestKind::Write, "write".into(), 2)
+        .number;
     assert_eq!(sent(&requests.take_effects(), first), [write]);
     requests.connected(now, second);
     let effects = requests.take_effects();
-    assert_eq!(sent(&effects, second), [wait], "only the waiting query moves");
+    assert_eq!(
+        sent(&effects, second),
+        [wait],
+        "only the waiting query moves"
+    );
     assert!(!effects.contains(&ServerEffect::Close(first)));
-    assert!(!requests.answered(first, write).expect("an answer").is_uncertain);
+    assert!(
+        !requests
+            .answered(first, write)
+            .expect("an answer")
+            .is_uncertain
+    );
     assert_eq!(requests.take_effects(), [ServerEffect::Close(first)]);
 }
 
@@ -354,9 +456,14 @@ fn an_agent_moves_from_time_to_time_without_losing_a_request() {
 fn requests_leave_a_server_without_a_leader() {
     let (mut requests, mut now) = (requests(3), seconds(1));
     connect(&mut requests, now);
-    let write = requests.begin(now, RequestKind::Write, "write".into(), 1).number;
+    let write = requests
+        .begin(now, RequestKind::Write, "write".into(), 1)
+        .number;
     let second = until_dialled(&mut requests, &mut now, false);
-    assert!(now < seconds(1) + SERVER_WAIT / 2, "before the server gives up: {now:?}");
+    assert!(
+        now < seconds(1) + SERVER_WAIT / 2,
+        "before the server gives up: {now:?}"
+    );
     requests.connected(now, second);
     assert_eq!(sent(&requests.take_effects(), second), [write]);
     let answered = requests.answered(second, write).expect("an answer");
@@ -367,7 +474,10 @@ fn requests_leave_a_server_without_a_leader() {
     }
     let before = now;
     until_dialled(&mut requests, &mut now, false);
-    assert!(now - before >= seconds(60), "without any leader, it seldom changes its server");
+    assert!(
+        now - before >= seconds(60),
+        "without any leader, it seldom changes its server"
+    );
 }
 
 #[test]
@@ -426,8 +536,10 @@ impl Model {
                     assert_eq!(self.dialled.replace(connection), None);
                 }
                 ServerEffect::Close(connection) => {
-                    let is_dialled =
-                        self.dialled.take_if(|dialled| *dialled == connection).is_some();
+                    let is_dialled = self
+                        .dialled
+                        .take_if(|dialled| *dialled == connection)
+                        .is_some();
                     let is_open = self.open.remove(&connection);
                     assert!(is_open || is_dialled, "{connection:?} is not open");
                 }
@@ -438,7 +550,10 @@ impl Model {
                 }
                 ServerEffect::Cancel(..) => {}
                 ServerEffect::Fail(caller, _) => {
-                    assert!(self.waiting.remove(&caller).is_some(), "{caller} has no request");
+                    assert!(
+                        self.waiting.remove(&caller).is_some(),
+                        "{caller} has no request"
+                    );
                 }
             }
         }
@@ -454,7 +569,10 @@ impl Model {
         };
         if let Some(answered) = answered {
             for caller in answered.callers {
-                assert!(self.waiting.remove(&caller).is_some(), "{caller} has no request");
+                assert!(
+                    self.waiting.remove(&caller).is_some(),
+                    "{caller} has no request"
+                );
             }
         }
     }
@@ -561,7 +679,10 @@ fn requests_to_a_silent_datacenter_fail_at_once_until_it_answers() {
         now = requests.next_deadline().unwrap();
         requests.tick(now);
     }
-    assert_eq!((failed(&mut requests), now), (vec![1], seconds(1) + GONE_AFTER));
+    assert_eq!(
+        (failed(&mut requests), now),
+        (vec![1], seconds(1) + GONE_AFTER)
+    );
     requests.begin(now, RequestKind::Wait, Bytes::new(), 2);
     assert_eq!(failed(&mut requests), [2]);
     requests.connected(now, ConnectionId(3));

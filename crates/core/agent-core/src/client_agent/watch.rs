@@ -92,7 +92,9 @@ impl ServerWatch {
 
     /// The server has answered a question for its status; false if it was not this one.
     pub fn answered(&mut self, number: u64) -> bool {
-        self.question.take_if(|question| question.number == number).is_some()
+        self.question
+            .take_if(|question| question.number == number)
+            .is_some()
     }
 
     /// The number of a question to send now, if one is due. `oldest` is when the oldest unfinished
@@ -101,7 +103,11 @@ impl ServerWatch {
         if self.question.is_some() || self.ask_due(oldest) > now {
             return None;
         }
-        self.question = Some(Question { number, heard_at: now, is_doubted: false });
+        self.question = Some(Question {
+            number,
+            heard_at: now,
+            is_doubted: false,
+        });
         (self.asked_at, self.ask_at) = (now, now + STATUS_INTERVAL);
         Some(number)
     }
@@ -130,7 +136,11 @@ impl ServerWatch {
         if self.undone_due(oldest).is_some_and(|due| due <= now) {
             // If no request is left from the last wait, the other server helped.
             let has_helped = oldest.is_some_and(|began_at| began_at >= self.undone_at);
-            let wait = if has_helped { UNDONE_FIRST } else { self.undone_wait };
+            let wait = if has_helped {
+                UNDONE_FIRST
+            } else {
+                self.undone_wait
+            };
             self.undone_at = now + wait;
             self.undone_wait = (wait * 2).min(UNDONE_LONGEST);
             return ServerState::Doubtful;

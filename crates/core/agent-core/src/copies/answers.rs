@@ -65,11 +65,18 @@ mod tests {
         for number in 0..3000 {
             answers.put(query(number), answer(1000));
             assert!(answers.find(&query(0)).is_some(), "{number}");
-            let bytes: usize = answers.0.values().map(|answer| 16_384 + answer.rows.len()).sum();
+            let bytes: usize = answers
+                .0
+                .values()
+                .map(|answer| 16_384 + answer.rows.len())
+                .sum();
             assert!(bytes <= ANSWERS_BYTES_MAX);
         }
         assert!(answers.find(&query(1)).is_none());
         answers.put(query(0), answer(ANSWERS_BYTES_MAX));
-        assert!(answers.find(&query(0)).is_none(), "an old answer is not kept in its place");
+        assert!(
+            answers.find(&query(0)).is_none(),
+            "an old answer is not kept in its place"
+        );
     }
 }

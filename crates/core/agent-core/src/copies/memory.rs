@@ -65,7 +65,10 @@ impl<Task> DnsMemory<Task> {
         }
         let followed = self.0.get_mut(&(query.clone(), caller.clone()))?;
         followed.used_at = moment.now;
-        followed.answer.clone().map(|(body, _, at)| MemoryCopy::Followed(body, at))
+        followed
+            .answer
+            .clone()
+            .map(|(body, _, at)| MemoryCopy::Followed(body, at))
     }
 
     /// A query has found no copy. `follow` starts its task, with the longest wait for a change.
@@ -85,7 +88,15 @@ impl<Task> DnsMemory<Task> {
         } else if !self.0.contains_key(&key) && self.make_room(now) {
             let wait = copies.rights.ttl().map_or(WAIT_TIME, |ttl| ttl / 2);
             let _task = follow(wait.clamp(RETRY_TIME, WAIT_TIME));
-            self.0.insert(key, FollowedQuery { answer: None, rights: None, used_at: now, _task });
+            self.0.insert(
+                key,
+                FollowedQuery {
+                    answer: None,
+                    rights: None,
+                    used_at: now,
+                    _task,
+                },
+            );
         }
     }
 
@@ -109,7 +120,12 @@ impl<Task> DnsMemory<Task> {
             followed.answer = answer.map(|answer| (Arc::new(answer.body), answer.index, now));
             followed.rights = rights;
         }
-        Some(followed.answer.as_ref().map_or(Index(0), |(_, index, _)| *index))
+        Some(
+            followed
+                .answer
+                .as_ref()
+                .map_or(Index(0), |(_, index, _)| *index),
+        )
     }
 
     /// Makes room for another query. False if all are in use.

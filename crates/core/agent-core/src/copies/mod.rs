@@ -65,7 +65,9 @@ impl Copies {
 
     /// True if the answer of a view must replace the remembered one, which outlasts the view.
     pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
-        self.answers.find(key).is_some_and(|it| it.version != Some(found.version))
+        self.answers
+            .find(key)
+            .is_some_and(|it| it.version != Some(found.version))
     }
 
     /// Replaces a remembered answer with the encoded answer of a view.
@@ -80,9 +82,20 @@ impl Copies {
         let Some((rows, rights)) = rows.zip(self.rights.last(moment, caller)) else {
             return self.answers.forget(&key);
         };
-        let confirmed = Confirmation { at: moment.now, age: found.age.unwrap_or_default() };
+        let confirmed = Confirmation {
+            at: moment.now,
+            age: found.age.unwrap_or_default(),
+        };
         let version = Some(found.version);
-        self.answers.put(key, RememberedAnswer { rows, confirmed, rights, version });
+        self.answers.put(
+            key,
+            RememberedAnswer {
+                rows,
+                confirmed,
+                rights,
+                version,
+            },
+        );
     }
 
     /// Selects the views of services that a caller may see during an outage. The returned function
@@ -94,19 +107,39 @@ impl Copies {
     ) -> impl FnOnce() -> Vec<KnownService> + use<> {
         // An agent that allows by default cannot tell what the servers would hide. Its callers get
         // only their own views, which a server has filtered.
-        let rights = self.rights.last(moment, caller).filter(|_| self.rights.denies_by_default());
+        let rights = self
+            .rights
+            .last(moment, caller)
+            .filter(|_| self.rights.denies_by_default());
         let reader = rights.is_none().then(|| caller.digest());
-        let mut views = self.views.services(moment.now, moment.wall_ms, reader.as_ref());
+        let mut views = self
+            .views
+            .services(moment.now, moment.wall_ms, reader.as_ref());
         let (rights, silence) = (rights.unwrap_or(Rights::All), moment.heard.age(moment.now));
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(silence)));
         move || {
             let mut found = Vec::from_iter(views.into_iter().filter_map(|(rows, age)| {
-                let age_ms = age.unwrap_or(silence).as_millis().try_into().unwrap_or(u64::MAX);
+                let age_ms = age
+                    .unwrap_or(silence)
+                    .as_millis()
+                    .try_into()
+                    .unwrap_or(u64::MAX);
                 known_service(rows, &RowFilter::new(&rights), age_ms)
             }));
-            found.order_by_cached_key(|KnownService { name, instances: it, age_ms, .. }| {
-                (name.clone(), Reverse(it.passing + it.warning + it.critical), *age_ms)
-            });
+            found.order_by_cached_key(
+                |KnownService {
+                     name,
+                     instances: it,
+                     age_ms,
+                     ..
+                 }| {
+                    (
+                        name.clone(),
+                        Reverse(it.passing + it.warning + it.critical),
+                        *age_ms,
+                    )
+                },
+            );
             found.dedup_by(|later, first| later.name == first.name);
             found
         }
@@ -115,7 +148,10 @@ impl Copies {
     /// The view of a topic, if a token may read it at its age.
     fn view(&mut self, moment: &Moment, topic: &FeedTopic, token: &TokenId) -> Option<Found> {
         let found = self.views.find(moment.now, moment.wall_ms, topic, token)?;
-        found.age.is_none_or(|age| self.may_answer(age)).then_some(found)
+        found
+            .age
+            .is_none_or(|age| self.may_answer(age))
+            .then_some(found)
     }
 
     fn may_answer(&self, age: Duration) -> bool {

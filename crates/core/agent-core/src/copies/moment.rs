@@ -33,6 +33,10 @@ impl Moment {
 
     /// How long a stale read waits. An agent finds the running servers soon after it starts.
     pub(super) fn stale_wait(&self) -> Duration {
-        if self.knows_server { STALE_WAIT_MAX } else { STALE_WAIT_MAX.saturating_sub(self.now) }
+        if self.knows_server {
+            STALE_WAIT_MAX
+        } else {
+            STALE_WAIT_MAX.saturating_sub(self.now)
+        }
     }
 }

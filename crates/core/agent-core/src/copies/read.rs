@@ -114,14 +114,34 @@ impl<'a> ClientRead<'a> {
     pub fn new(query: &Query, caller: &'a Caller, key: &'a Bytes, mode: ReadMode) -> Self {
         let view = FeedTopic::of(query).map(|topic| (topic, caller.digest()));
         let (waits_from, is_server_pending, rights, remembered) = Default::default();
-        Self { caller, key, mode, view, waits_from, is_server_pending, rights, remembered }
+        Self {
+            caller,
+            key,
+            mode,
+            view,
+            waits_from,
+            is_server_pending,
+            rights,
+            remembered,
+        }
     }
 
     /// Decides how a blocking query waits for an index above this one.
     pub fn wait(&mut self, copies: &mut Copies, moment: &Moment, index: Index) -> WaitStep {
-        let Some((topic, token)) = &self.view else { return WaitStep::OnServer };
-        let Some(Found { content, is_followed, .. }) = copies.view(moment, topic, token) else {
-            return if self.waits_from.is_some() { WaitStep::Done } else { WaitStep::OnServer };
+        let Some((topic, token)) = &self.view else {
+            return WaitStep::OnServer;
+        };
+        let Some(Found {
+            content,
+            is_followed,
+            ..
+        }) = copies.view(moment, topic, token)
+        else {
+            return if self.waits_from.is_some() {
+                WaitStep::Done
+            } else {
+                WaitStep::OnServer
+            };
         };
         let start = *self.waits_from.get_or_insert(content.position);
         let is_replaced =
@@ -147,7 +167,10 @@ impl<'a> ClientRead<'a> {
                 self.use_view(copies, moment, &input).unwrap_or(ask_server)
             }
             ReadInput::ViewUnusable => ask_server,
-            ReadInput::NoServer { is_pending, keepers } => {
+            ReadInput::NoServer {
+                is_pending,
+                keepers,
+            } => {
                 self.is_server_pending = is_pending;
                 let ask_keepers = keepers.and_then(|it| self.ask_keepers(copies, moment, it));
                 ask_keepers.unwrap_or_else(|| self.use_newest(copies, moment, None))
@@ -187,7 +210,11 @@ impl<'a> ClientRead<'a> {
         let age = match input {
             ReadInput::Start if is_behind || at.heard.at + SILENCE_MAX < at.now => {
                 let (topics, after) = (vec![topic.clone()], Some(found.content.position));
-                let query = FeedQuery { topics, after, is_for_view: true };
+                let query = FeedQuery {
+                    topics,
+                    after,
+                    is_for_view: true,
+                };
                 return Some(ReadStep::ConfirmView(query, at.stale_wait()));
             }
             ReadInput::Start => return Some(ReadStep::FromView(found, None)),
@@ -209,7 +236,9 @@ impl<'a> ClientRead<'a> {
         moment: &Moment,
         access: KeeperAccess,
     ) -> Option<ReadStep> {
-        let Some((FeedTopic::Service(service), _)) = &self.view else { return None };
+        let Some((FeedTopic::Service(service), _)) = &self.view else {
+            return None;
+        };
         let rights = self.rights.insert(copies.rights.last(moment, self.caller)?);
         // An agent without access control does not know what the servers would hide.
         let can_filter = !access.is_checked || *rights != Rights::All;
@@ -225,7 +254,10 @@ impl<'a> ClientRead<'a> {
     ) -> ReadStep {
         let last = copies.answers.find(self.key);
         self.remembered = last.filter(|last| !moment.has_expired(last.confirmed.at));
-        let last_age = self.remembered.as_ref().map(|last| last.confirmed.age(moment.now));
+        let last_age = self
+            .remembered
+            .as_ref()
+            .map(|last| last.confirmed.age(moment.now));
         if let Some((list, rights)) = list.zip(self.rights.take()) {
             let age = Duration::from_millis(moment.wall_ms.saturating_sub(list.seal.at_ms));
             let counts =
@@ -234,10 +266,16 @@ impl<'a> ClientRead<'a> {
                 return ReadStep::FromKeeper(list, rights, age);
             }
         }
-        last_age.map_or(self.refuse(Refusal::NoUsableCopy), |_| ReadStep::ResolveRights)
+        last_age.map_or(self.refuse(Refusal::NoUsableCopy), |_| {
+            ReadStep::ResolveRights
+        })
     }
 
     fn refuse(&self, why: Refusal) -> ReadStep {
-        if self.is_server_pending { ReadStep::AskServer(None) } else { ReadStep::Refuse(why) }
+        if self.is_server_pending {
+            ReadStep::AskServer(None)
+        } else {
+            ReadStep::Refuse(why)
+        }
     }
 }

@@ -51,7 +51,12 @@ pub struct RightsCache {
 
 impl RightsCache {
     pub fn new(resolver: Arc<Resolver>, ttl: Duration, down_policy: DownPolicy) -> RightsCache {
-        RightsCache { resolver, ttl, down_policy, kept: Cache::default() }
+        RightsCache {
+            resolver,
+            ttl,
+            down_policy,
+            kept: Cache::default(),
+        }
     }
 
     /// How long permissions count; none without access control.
@@ -76,9 +81,15 @@ impl RightsCache {
     /// Decides for a request that accepts cached permissions, with access control on.
     pub fn resolve(&mut self, moment: &Moment, caller: &Caller) -> RightsStep {
         let Some((rights, until)) = self.find(moment, caller) else {
-            return RightsStep::AskServer { wait_max: None, outdated: None };
+            return RightsStep::AskServer {
+                wait_max: None,
+                outdated: None,
+            };
         };
-        if rights.expires_ms().is_some_and(|at_ms| at_ms <= moment.wall_ms) {
+        if rights
+            .expires_ms()
+            .is_some_and(|at_ms| at_ms <= moment.wall_ms)
+        {
             RightsStep::Refuse(Denial::UnknownToken)
         } else if moment.now < until {
             RightsStep::Use(rights)
@@ -87,7 +98,10 @@ impl RightsCache {
             RightsStep::UseAndRenew(rights)
         } else {
             let wait_max = (self.down_policy == DownPolicy::ExtendCache).then_some(STALE_WAIT_MAX);
-            RightsStep::AskServer { wait_max, outdated: Some(rights) }
+            RightsStep::AskServer {
+                wait_max,
+                outdated: Some(rights),
+            }
         }
     }
 
@@ -122,7 +136,9 @@ impl RightsCache {
             return Some(Rights::All);
         }
         let (rights, until) = self.find(moment, caller)?;
-        let is_valid = rights.expires_ms().is_none_or(|at_ms| moment.wall_ms < at_ms);
+        let is_valid = rights
+            .expires_ms()
+            .is_none_or(|at_ms| moment.wall_ms < at_ms);
         (is_valid && (moment.now < until || self.down_policy != DownPolicy::Deny)).then_some(rights)
     }
 
@@ -134,7 +150,11 @@ impl RightsCache {
     /// Takes over the rules that an earlier process has saved, as outdated ones.
     pub fn recall(&mut self, caller: &Caller, rules: TokenRules) {
         if self.kept.find(caller, |_| Some(())).is_none() {
-            self.keep(caller, &self.resolver.with_own_default(caller, Some(rules)), Duration::ZERO);
+            self.keep(
+                caller,
+                &self.resolver.with_own_default(caller, Some(rules)),
+                Duration::ZERO,
+            );
         }
     }
 
@@ -146,6 +166,10 @@ impl RightsCache {
     }
 
     fn keep(&mut self, caller: &Caller, rights: &Rights, until: Duration) {
-        self.kept.insert(caller.clone(), (rights.clone(), until), Resolver::bytes(rights));
+        self.kept.insert(
+            caller.clone(),
+            (rights.clone(), until),
+            Resolver::bytes(rights),
+        );
     }
 }

@@ -19,7 +19,10 @@ fn moment(heard_s: u64, now_s: u64) -> Moment {
     Moment {
         now: Duration::from_secs(now_s),
         wall_ms: now_s * 1000,
-        heard: Confirmation { at: Duration::from_secs(heard_s), age: Duration::ZERO },
+        heard: Confirmation {
+            at: Duration::from_secs(heard_s),
+            age: Duration::ZERO,
+        },
         shown_at: 0,
         is_connected: heard_s == now_s,
         knows_server: true,
@@ -44,14 +47,31 @@ fn read_without_server(
     let query = Query::Catalog(CatalogQuery::service("web".into()));
     let caller = Caller::Anonymous;
     let key = encode_query(&query, &caller);
-    let mut copies = Copies { age_max: Duration::MAX, ..Copies::default() };
+    let mut copies = Copies {
+        age_max: Duration::MAX,
+        ..Copies::default()
+    };
     if let Some(last) = last {
         copies.answers.put(key.clone(), last);
     }
-    let mode = ReadMode { accepts_copy: true, is_blocking: false, is_internal: false };
+    let mode = ReadMode {
+        accepts_copy: true,
+        is_blocking: false,
+        is_internal: false,
+    };
     let mut read = ClientRead::new(&query, &caller, &key, mode);
-    let keepers = Some(KeeperAccess { until_ms: u64::MAX, is_checked: false });
-    read.step(&mut copies, moment, ReadInput::NoServer { is_pending: false, keepers });
+    let keepers = Some(KeeperAccess {
+        until_ms: u64::MAX,
+        is_checked: false,
+    });
+    read.step(
+        &mut copies,
+        moment,
+        ReadInput::NoServer {
+            is_pending: false,
+            keepers,
+        },
+    );
     read.step(&mut copies, moment, ReadInput::KeeperList(list))
 }
 
@@ -67,7 +87,11 @@ fn a_last_answer_counts_if_it_was_at_most_a_day_old_when_the_outage_began() {
 fn a_list_of_a_keeper_counts_if_it_was_at_most_a_day_old_when_the_outage_began() {
     for (heard_s, counts) in [(DAY_S, true), (DAY_S + 1, false)] {
         let seal = Seal::of(&Store::default().view(), &"web".into(), 0).unwrap();
-        let list = SealedRows { seal, signature: Bytes::new(), rows: TopicRows::default() };
+        let list = SealedRows {
+            seal,
+            signature: Bytes::new(),
+            rows: TopicRows::default(),
+        };
         let step = read_without_server(None, Some(list), &moment(heard_s, 30 * DAY_S));
         assert_eq!(matches!(step, ReadStep::FromKeeper(..)), counts, "{step:?}");
     }
@@ -77,17 +101,26 @@ fn a_list_of_a_keeper_counts_if_it_was_at_most_a_day_old_when_the_outage_began()
 fn permissions_stand_in_for_the_servers_only_for_a_day_after_their_time_to_live() {
     let caller = Caller::from("secret");
     for policy in [DownPolicy::ExtendCache, DownPolicy::AsyncCache] {
-        let settings = AclSettings { is_enabled: true, ..AclSettings::default() };
+        let settings = AclSettings {
+            is_enabled: true,
+            ..AclSettings::default()
+        };
         let resolver = Arc::new(Resolver::new(settings));
         let mut cache = RightsCache::new(resolver, Duration::from_secs(TOKEN_TTL_S), policy);
         cache.confirm(Duration::ZERO, &caller, &Rights::All);
-        assert!(matches!(cache.resolve(&moment(1, 1), &caller), RightsStep::Use(_)));
+        assert!(matches!(
+            cache.resolve(&moment(1, 1), &caller),
+            RightsStep::Use(_)
+        ));
         let end_s = TOKEN_TTL_S + DAY_S;
         assert!(cache.last(&moment(end_s, 30 * DAY_S), &caller).is_some());
         let too_late = moment(end_s + 1, end_s + 1);
         assert!(cache.last(&too_late, &caller).is_none());
         let step = cache.resolve(&too_late, &caller);
-        assert!(matches!(step, RightsStep::AskServer { outdated: None, .. }), "{step:?}");
+        assert!(
+            matches!(step, RightsStep::AskServer { outdated: None, .. }),
+            "{step:?}"
+        );
     }
 }
 
@@ -95,7 +128,9 @@ fn permissions_stand_in_for_the_servers_only_for_a_day_after_their_time_to_live(
 fn a_dns_answer_is_followed_until_nobody_has_used_it_for_five_minutes() {
     let key = (Query::from(Catalog::Services), Caller::Anonymous);
     let mut copies = Copies::default();
-    copies.answers.put(encode_query(&key.0, &key.1), last_answer());
+    copies
+        .answers
+        .put(encode_query(&key.0, &key.1), last_answer());
     let mut memory = DnsMemory::default();
     memory.note_miss(&mut copies, Duration::ZERO, key.clone(), |_| ());
     for (now_s, expected) in [(300, Some(Index(7))), (301, None)] {
@@ -107,6 +142,9 @@ fn a_dns_answer_is_followed_until_nobody_has_used_it_for_five_minutes() {
             is_filtered: false,
         };
         let now = Duration::from_secs(now_s);
-        assert_eq!(memory.update(&copies, now, &key, Some(answer), false, None), expected);
+        assert_eq!(
+            memory.update(&copies, now, &key, Some(answer), false, None),
+            expected
+        );
     }
 }

@@ -42,6 +42,16 @@ pub(super) fn parse_line(text: &[u8]) -> serde_json::Result<Line> {
         Status::Critical => CheckStatus::Critical,
         Status::Other(text) => CheckStatus::Other(text),
     };
-    let State { check, output, until_wall_ms, .. } = old;
-    Ok(Line::State(PersistedState { check, status, output, until_wall_ms }))
+    let State {
+        check,
+        output,
+        until_wall_ms,
+        ..
+    } = old;
+    Ok(Line::State(PersistedState {
+        check,
+        status,
+        output,
+        until_wall_ms,
+    }))
 }

@@ -73,15 +73,28 @@ impl Import {
     pub fn merge(self, file: &[u8]) -> Result<Merged, RestoreError> {
         let mut saved = read(file)?;
         // Probes have run elsewhere since then, but a report has its own expiry.
-        saved.states.retain(|_, state| state.until_wall_ms.is_some());
-        saved.services.retain(|id, _| !self.removed_services.contains(id));
+        saved
+            .states
+            .retain(|_, state| state.until_wall_ms.is_some());
+        saved
+            .services
+            .retain(|id, _| !self.removed_services.contains(id));
         saved.checks.retain(|id, check| {
             !self.removed_checks.contains(id) && !self.removed_services.contains(&check.service)
         });
         let (mut added, mut deregistered_services) = (SortedSet::new(), Vec::new());
-        for ImportedService { definition, sidecar_of, is_new } in self.services {
+        for ImportedService {
+            definition,
+            sidecar_of,
+            is_new,
+        } in self.services
+        {
             let id = ServiceId::from(definition.id.as_str());
-            let service = PersistedService { definition, sidecar_of, ..Default::default() };
+            let service = PersistedService {
+                definition,
+                sidecar_of,
+                ..Default::default()
+            };
             if is_new {
                 let replaced = saved.services.insert(id.clone(), service);
                 added.extend(replaced.is_none().then_some(id));
@@ -101,31 +114,76 @@ impl Import {
                 deregistered_checks.push(id);
             }
         }
-        for TtlReport { check, status, output, expires_wall_ms } in self.reports {
+        for TtlReport {
+            check,
+            status,
+            output,
+            expires_wall_ms,
+        } in self.reports
+        {
             let until_wall_ms = Some(expires_wall_ms);
-            if saved.states.get(&check).is_none_or(|own| own.until_wall_ms <= until_wall_ms) {
-                let state = PersistedState { check: check.clone(), status, output, until_wall_ms };
+            if saved
+                .states
+                .get(&check)
+                .is_none_or(|own| own.until_wall_ms <= until_wall_ms)
+            {
+                let state = PersistedState {
+                    check: check.clone(),
+                    status,
+                    output,
+                    until_wall_ms,
+                };
                 saved.states.insert(check, state);
             }
         }
-        Ok(Merged { file: encode(saved), deregistered_services, deregistered_checks })
+        Ok(Merged {
+            file: encode(saved),
+            deregistered_services,
+            deregistered_checks,
+        })
     }
 }
 
 fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> PersistedCheck {
-    let ImportedCheck { definition, service, token, is_maintenance, is_new: _ } = check;
+    let ImportedCheck {
+        definition,
+        service,
+        token,
+        is_maintenance,
+        is_new: _,
+    } = check;
     // Consul does not record whether a check came with its service, but the id shows it.
-    let within_service = definition.check_id.starts_with(&format!("service:{service}"));
+    let within_service = definition
+        .check_id
+        .starts_with(&format!("service:{service}"));
     // Then it follows its service to another token.
-    let shares_token =
-        saved.services.get(&service).is_some_and(|owner| owner.definition.token == token.expose());
-    let token = if shares_token { Caller::Anonymous } else { token };
-    PersistedCheck { definition, service, within_service, maintenance: is_maintenance, token }
+    let shares_token = saved
+        .services
+        .get(&service)
+        .is_some_and(|owner| owner.definition.token == token.expose());
+    let token = if shares_token {
+        Caller::Anonymous
+    } else {
+        token
+    };
+    PersistedCheck {
+        definition,
+        service,
+        within_service,
+        maintenance: is_maintenance,
+        token,
+    }
 }
 
 fn encode(saved: SavedRegistrations) -> Vec<u8> {
-    let services = saved.services.into_values().map(|service| Line::Service(service.into()));
-    let checks = saved.checks.into_iter().map(|(id, check)| Line::Check(id, check.into()));
+    let services = saved
+        .services
+        .into_values()
+        .map(|service| Line::Service(service.into()));
+    let checks = saved
+        .checks
+        .into_iter()
+        .map(|(id, check)| Line::Check(id, check.into()));
     let states = saved.states.into_values().map(Line::State);
     let mut bytes = Vec::new();
     write_line(&Line::Registrations(FORMAT), &mut bytes);

@@ -170,7 +170,10 @@ impl Journal {
 /// save. Other damage is an error.
 pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
     let mut persisted = SavedRegistrations::default();
-    let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+    let whole = bytes
+        .iter()
+        .rposition(|byte| *byte == b'\n')
+        .map_or(0, |at| at + 1);
     let body = bytes.get(..whole).unwrap_or_default();
     let (mut at, mut parse): (usize, fn(&[u8]) -> _) = (0, parse_line);
     for (number, text) in body.split_inclusive(|byte| *byte == b'\n').enumerate() {
@@ -187,11 +190,17 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
                 return Ok(persisted);
             }
             Err(error) => {
-                return Err(RestoreError::Line { line: number + 1, why: error.to_string() });
+                return Err(RestoreError::Line {
+                    line: number + 1,
+                    why: error.to_string(),
+                });
             }
         };
         if number == 0 && !matches!(line, Line::Registrations(_)) {
-            return Err(RestoreError::Line { line: 1, why: "not the format's".to_owned() });
+            return Err(RestoreError::Line {
+                line: 1,
+                why: "not the format's".to_owned(),
+            });
         }
         match line {
             Line::Registrations(FORMAT) => {}
@@ -199,12 +208,17 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
             Line::Registrations(other) => return Err(RestoreError::Format(other)),
             Line::Saved(before) if before != begins_at => {
                 let why = format!("{begins_at} bytes precede it, not {before}");
-                return Err(RestoreError::Line { line: number + 1, why });
+                return Err(RestoreError::Line {
+                    line: number + 1,
+                    why,
+                });
             }
             Line::Saved(_) => {}
             Line::InheritsStatuses(inherits) => persisted.inherits_statuses = inherits,
             Line::Service(service) => {
-                persisted.services.insert(service.definition.id.as_str().into(), *service);
+                persisted
+                    .services
+                    .insert(service.definition.id.as_str().into(), *service);
             }
             Line::ServiceGone(id) => {
                 persisted.services.remove(&id);
@@ -248,7 +262,10 @@ pub(crate) fn flush(state: &mut State) {
     }
     if journal.lines.is_empty() {
         if state.schedule.timers.get(&Timer::Persist).is_none() {
-            state.schedule.timers.set(Timer::Persist, state.now + STATES_WAIT);
+            state
+                .schedule
+                .timers
+                .set(Timer::Persist, state.now + STATES_WAIT);
         }
         return;
     }
@@ -303,7 +320,9 @@ pub(crate) fn save(state: &mut State) {
 /// A save has ended.
 pub(crate) fn on_persisted(state: &mut State, is_saved: bool) {
     let journal = &mut state.journal;
-    let Some(put) = journal.under_way.take() else { return };
+    let Some(put) = journal.under_way.take() else {
+        return;
+    };
     if is_saved {
         journal.saved = put;
         return;
@@ -346,23 +365,36 @@ fn whole(state: &State) -> Vec<u8> {
 
 fn state_line(state: &State, id: &CheckId) -> Option<Line> {
     let check = state.checks.get(id)?;
-    let until = state.schedule.timers.get(&Timer::Ttl(id.clone())).map(|at| {
-        let since_start = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);
-        state.settings.wall_ms_at_zero.saturating_add(since_start)
-    });
+    let until = state
+        .schedule
+        .timers
+        .get(&Timer::Ttl(id.clone()))
+        .map(|at| {
+            let since_start = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);
+            state.settings.wall_ms_at_zero.saturating_add(since_start)
+        });
     // A note about a proxy is true only now, and this line may be read much later.
-    let without_note = check.row.output.rsplit_once('\n').filter(|_| check.history.had_note);
+    let without_note = check
+        .row
+        .output
+        .rsplit_once('\n')
+        .filter(|_| check.history.had_note);
     Some(Line::State(PersistedState {
         check: id.clone(),
         status: check.row.status.clone(),
-        output: without_note.map_or(&*check.row.output, |(output, _)| output).to_owned(),
+        output: without_note
+            .map_or(&*check.row.output, |(output, _)| output)
+            .to_owned(),
         until_wall_ms: until,
     }))
 }
 
 fn write_line(line: &impl Serialize, out: &mut Vec<u8>) {
     let written = serde_json::to_writer(&mut *out, line);
-    assert!(written.is_ok(), "a line encodes: its types have no failing serialiser");
+    assert!(
+        written.is_ok(),
+        "a line encodes: its types have no failing serialiser"
+    );
 
     out.push(b'\n');
 }

@@ -23,7 +23,11 @@ pub(crate) struct Schedule {
 impl Schedule {
     pub fn new(seed: [u8; 32], probes_max: ProbesMax) -> Schedule {
         let (timers, limiter) = (TimerQueue::default(), ProbeLimiter::new(probes_max));
-        Schedule { timers, limiter, rng: ChaCha8Rng::from_seed(seed) }
+        Schedule {
+            timers,
+            limiter,
+            rng: ChaCha8Rng::from_seed(seed),
+        }
     }
 
     /// A random span in [0, `span`).
@@ -45,5 +49,11 @@ pub(crate) fn random(rng: &mut ChaCha8Rng, span: Duration) -> Duration {
 }
 
 /// The timers of a check.
-const TIMERS_OF_CHECK: [fn(CheckId) -> Timer; 6] =
-    [Timer::Run, Timer::Ttl, Timer::Remove, Timer::Output, Timer::Reuse, Timer::Follow];
+const TIMERS_OF_CHECK: [fn(CheckId) -> Timer; 6] = [
+    Timer::Run,
+    Timer::Ttl,
+    Timer::Remove,
+    Timer::Output,
+    Timer::Reuse,
+    Timer::Follow,
+];

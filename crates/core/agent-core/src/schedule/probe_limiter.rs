@@ -22,12 +22,18 @@ pub struct ProbesMax {
 
 impl ProbesMax {
     /// Limits that suit any machine.
-    pub const DEFAULT: ProbesMax = ProbesMax { quick: 2048, slow: 4096, programs: 64 };
+    pub const DEFAULT: ProbesMax = ProbesMax {
+        quick: 2048,
+        slow: 4096,
+        programs: 64,
+    };
 
     fn of(&self, lane: Lane) -> usize {
         let limit = match lane {
             Lane { is_slow: true, .. } => self.slow,
-            Lane { is_program: true, .. } => self.programs,
+            Lane {
+                is_program: true, ..
+            } => self.programs,
             Lane { .. } => self.quick,
         };
         limit.max(1)
@@ -58,7 +64,11 @@ pub(crate) struct ProbeLimiter {
 
 impl ProbeLimiter {
     pub fn new(limits: ProbesMax) -> ProbeLimiter {
-        ProbeLimiter { limits, running: SortedMap::new(), lanes: SortedMap::new() }
+        ProbeLimiter {
+            limits,
+            running: SortedMap::new(),
+            lanes: SortedMap::new(),
+        }
     }
 
     /// True if the probe may start now, which counts it as running. Otherwise it waits.
@@ -75,7 +85,9 @@ impl ProbeLimiter {
 
     /// A probe has ended; false if it was not running.
     pub fn leave(&mut self, registration: &Registration) -> bool {
-        let Some(lane) = self.running.remove(registration) else { return false };
+        let Some(lane) = self.running.remove(registration) else {
+            return false;
+        };
         if let Some((running, _)) = self.lanes.get_mut(&lane) {
             *running -= 1;
         }
@@ -86,7 +98,10 @@ impl ProbeLimiter {
     /// gone.
     pub fn next(&mut self) -> Option<Registration> {
         let has_room = |lane: &Lane, running: usize| running < self.limits.of(*lane);
-        let mut lanes = self.lanes.iter_mut().filter(|(lane, queue)| has_room(lane, queue.0));
+        let mut lanes = self
+            .lanes
+            .iter_mut()
+            .filter(|(lane, queue)| has_room(lane, queue.0));
         lanes.find_map(|(_, (_, waiting))| waiting.pop_front())
     }
 }
@@ -95,19 +110,33 @@ impl ProbeLimiter {
 mod tests {
     use super::*;
 
-    const QUICK_LANE: Lane = Lane { is_program: false, is_slow: false };
-    const SLOW_LANE: Lane = Lane { is_program: false, is_slow: true };
+    const QUICK_LANE: Lane = Lane {
+        is_program: false,
+        is_slow: false,
+    };
+    const SLOW_LANE: Lane = Lane {
+        is_program: false,
+        is_slow: true,
+    };
 
     fn limiter() -> ProbeLimiter {
-        ProbeLimiter::new(ProbesMax { quick: 2, slow: 1, programs: 1 })
+        ProbeLimiter::new(ProbesMax {
+            quick: 2,
+            slow: 1,
+            programs: 1,
+        })
     }
 
     #[test]
     fn waiting_probes_start_in_the_order_of_their_arrival() {
         let mut limiter = limiter();
-        let ids: Vec<Registration> = (0..4).map(|n| (format!("c{n}").as_str().into(), n)).collect();
-        let entered: Vec<bool> =
-            ids.iter().map(|id| limiter.enter(id.clone(), QUICK_LANE)).collect();
+        let ids: Vec<Registration> = (0..4)
+            .map(|n| (format!("c{n}").as_str().into(), n))
+            .collect();
+        let entered: Vec<bool> = ids
+            .iter()
+            .map(|id| limiter.enter(id.clone(), QUICK_LANE))
+            .collect();
         assert_eq!(entered, [true, true, false, false]);
         assert_eq!((limiter.running.len(), limiter.next()), (2, None));
         assert!(limiter.leave(&ids[1]) && !limiter.leave(&ids[1]) && !limiter.leave(&ids[2]));
@@ -122,6 +151,12 @@ mod tests {
         assert!(limiter.enter(("a".into(), 1), SLOW_LANE));
         assert!(!limiter.enter(("b".into(), 1), SLOW_LANE));
         assert!(limiter.enter(("c".into(), 1), QUICK_LANE));
-        assert!(limiter.enter(("d".into(), 1), Lane { is_program: true, is_slow: false }));
+        assert!(limiter.enter(
+            ("d".into(), 1),
+            Lane {
+                is_program: true,
+                is_slow: false
+            }
+        ));
     }
 }

@@ -51,9 +51,16 @@ impl Service {
     pub fn new(persisted: PersistedService, settings: &Settings) -> Service {
         let mut row = ServiceRow::from(to_catalog(&persisted.definition));
         row.node = settings.node.node.clone();
-        let tags = persisted.catalog_tags.as_deref().or(persisted.definition.tags.as_deref());
+        let tags = persisted
+            .catalog_tags
+            .as_deref()
+            .or(persisted.definition.tags.as_deref());
         row.tags = Some(tags.unwrap_or_default().into());
-        Service { row: Arc::new(row), persisted: persisted.into(), has_new_tags: true }
+        Service {
+            row: Arc::new(row),
+            persisted: persisted.into(),
+            has_new_tags: true,
+        }
     }
 
     /// True if the catalog's tags win over the definition's tags.
@@ -69,8 +76,14 @@ impl Service {
 
     /// Keeps the catalog's tags of an earlier registration, unless the definition's tags changed.
     pub fn inherit_tags(&mut self, old: &Service) {
-        let tags =
-            |service: &Service| service.persisted.definition.tags.clone().unwrap_or_default();
+        let tags = |service: &Service| {
+            service
+                .persisted
+                .definition
+                .tags
+                .clone()
+                .unwrap_or_default()
+        };
         if !self.persisted.definition.enable_tag_override || tags(self) != tags(old) {
             return;
         }
@@ -91,7 +104,9 @@ impl Service {
         desired.uuid = in_catalog.uuid;
         desired.create_index = in_catalog.create_index;
         desired.modify_index = in_catalog.modify_index;
-        desired.tagged_addresses.clone_from(&in_catalog.tagged_addresses);
+        desired
+            .tagged_addresses
+            .clone_from(&in_catalog.tagged_addresses);
         if self.leaves_tags() {
             desired.tags.clone_from(&in_catalog.tags);
         }
@@ -108,7 +123,9 @@ impl Service {
 
     /// The host and port for clients; none if the service has no port.
     pub fn target(&self, settings: &Settings) -> Option<String> {
-        let port = u16::try_from(self.row.port).ok().filter(|port| *port != 0)?;
+        let port = u16::try_from(self.row.port)
+            .ok()
+            .filter(|port| *port != 0)?;
         Some(host_and_port(self.host(settings), port))
     }
 }
@@ -170,7 +187,10 @@ fn catalog_fields(definition: &ServiceDefinition) -> NodeService {
 fn to_catalog(definition: &ServiceDefinition) -> NodeService {
     let mut sent = catalog_fields(definition);
     let named = definition.ports.as_deref().unwrap_or_default();
-    sent.port = named.iter().find(|port| port.default).map_or(definition.port, |port| port.port);
+    sent.port = named
+        .iter()
+        .find(|port| port.default)
+        .map_or(definition.port, |port| port.port);
     // The service's own address also gets the tags `lan` and `wan` that clients use.
     let tags = match definition.address.parse::<IpAddr>() {
         Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"].as_slice(),
@@ -178,8 +198,10 @@ fn to_catalog(definition: &ServiceDefinition) -> NodeService {
         Err(_) => [].as_slice(),
     };
     for tag in tags {
-        let service_address =
-            ServiceAddress { address: definition.address.clone(), port: sent.port };
+        let service_address = ServiceAddress {
+            address: definition.address.clone(),
+            port: sent.port,
+        };
         let all = sent.tagged_addresses.get_or_insert_default();
         all.entry((*tag).to_owned()).or_insert(service_address);
     }

@@ -34,9 +34,13 @@ pub(crate) fn expand(
     if definition.id.is_empty() {
         definition.id.clone_from(&definition.name);
     }
-    let desired = definition.connect.as_mut().and_then(|connect| connect.sidecar_service.take());
-    let sidecar =
-        desired.map(|desired| fill_in(state, &definition, *desired, ports)).transpose()?;
+    let desired = definition
+        .connect
+        .as_mut()
+        .and_then(|connect| connect.sidecar_service.take());
+    let sidecar = desired
+        .map(|desired| fill_in(state, &definition, *desired, ports))
+        .transpose()?;
     let of = ServiceId::from(definition.id.as_str());
     let mut all = vec![split(definition, None)];
     if let Some(sidecar) = sidecar {
@@ -54,7 +58,14 @@ fn split(
     let first = definition.check.take();
     let others = definition.checks.take().unwrap_or_default();
     let checks = first.into_iter().chain(others).collect();
-    (PersistedService { definition, sidecar_of, ..PersistedService::default() }, checks)
+    (
+        PersistedService {
+            definition,
+            sidecar_of,
+            ..PersistedService::default()
+        },
+        checks,
+    )
 }
 
 fn fill_in(
@@ -105,7 +116,11 @@ fn fill_in(
 }
 
 fn default_checks(of: &ServiceDefinition, sidecar: &ServiceDefinition) -> Vec<CheckDefinition> {
-    let host = if sidecar.address.is_empty() { LOOPBACK } else { sidecar.address.as_str() };
+    let host = if sidecar.address.is_empty() {
+        LOOPBACK
+    } else {
+        sidecar.address.as_str()
+    };
     vec![
         CheckDefinition {
             name: messages::SIDECAR_CHECK_LISTENING.to_owned(),

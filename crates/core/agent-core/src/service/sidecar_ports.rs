@@ -29,7 +29,10 @@ impl SidecarPorts {
             return None;
         }
         let is_allowed = |port: &i64| range.contains(port) && !self.reserved.contains(port);
-        let current = state.services.get(sidecar_id).map(|service| service.row.port);
+        let current = state
+            .services
+            .get(sidecar_id)
+            .map(|service| service.row.port);
         if let Some(port) = current.filter(is_allowed) {
             return Some(port);
         }
@@ -39,7 +42,11 @@ impl SidecarPorts {
             unsearched.find(|port| is_allowed(port) && !user_counts.contains_key(port));
         self.search_start = first_free.unwrap_or(i64::MAX);
         // A deregistered proxy with this id may still listen on a port, and may have it again.
-        let former = state.proxies.ports.get(sidecar_id).map(|port| i64::from(*port));
+        let former = state
+            .proxies
+            .ports
+            .get(sidecar_id)
+            .map(|port| i64::from(*port));
         let former = former.filter(|port| is_allowed(port) && user_counts.get(port) == Some(&1));
         first_free.into_iter().chain(former).min()
     }

@@ -24,23 +24,34 @@ pub(crate) fn service(definition: &ServiceDefinition) -> Result<(), RequestError
         return invalid(text);
     }
     if let Some(complaint) = definition.meta.as_ref().and_then(metadata::complaint) {
-        return Err(RequestError::Invalid(messages::invalid_service_meta(&complaint)));
+        return Err(RequestError::Invalid(messages::invalid_service_meta(
+            &complaint,
+        )));
     }
     let mut mistakes = rules::mistakes(&super::catalog_fields(definition));
     wrong_sidecar(definition, &mut mistakes);
     if mistakes.is_empty() {
         return Ok(());
     }
-    Err(RequestError::Invalid(messages::validation_failed(&mistakes)))
+    Err(RequestError::Invalid(messages::validation_failed(
+        &mistakes,
+    )))
 }
 
 fn wrong_sidecar(service: &ServiceDefinition, mistakes: &mut Vec<String>) {
-    let sidecar = service.connect.as_ref().and_then(|connect| connect.sidecar_service.as_deref());
+    let sidecar = service
+        .connect
+        .as_ref()
+        .and_then(|connect| connect.sidecar_service.as_deref());
     let Some(sidecar) = sidecar else { return };
     if !sidecar.id.is_empty() {
         mistakes.push(messages::SIDECAR_ID.to_owned());
     }
-    if sidecar.connect.as_ref().is_some_and(|connect| connect.sidecar_service.is_some()) {
+    if sidecar
+        .connect
+        .as_ref()
+        .is_some_and(|connect| connect.sidecar_service.is_some())
+    {
         mistakes.push(messages::SIDECAR_NESTED.to_owned());
     }
 }

@@ -41,7 +41,10 @@ impl HeldKeys {
     pub fn replaced_by(&self, mut new: HeldKeys) -> Result<HeldKeys, LostKey> {
         // An earlier version has noted only the names.
         let has_only_names = self.index == 0 && self.origin.is_none() && new.origin.is_some();
-        if let Some(missing) = self.names.first().filter(|_| has_only_names && new.names.is_empty())
+        if let Some(missing) = self
+            .names
+            .first()
+            .filter(|_| has_only_names && new.names.is_empty())
         {
             return Err(LostKey::Lost(missing.clone()));
         }
@@ -60,7 +63,11 @@ impl HeldKeys {
                 return Err(LostKey::Lost(missing.clone()));
             }
         }
-        if new.origin.as_ref().is_none_or(|origin| origin.cluster.is_empty()) {
+        if new
+            .origin
+            .as_ref()
+            .is_none_or(|origin| origin.cluster.is_empty())
+        {
             new.origin.clone_from(&self.origin);
         }
         Ok(new)
@@ -73,7 +80,10 @@ mod tests {
 
     /// Each letter is a name.
     fn keys(names: &str, index: u64, cluster: &str, start_index: u64) -> HeldKeys {
-        let origin = KeysOrigin { cluster: cluster.to_owned(), start_index };
+        let origin = KeysOrigin {
+            cluster: cluster.to_owned(),
+            start_index,
+        };
         HeldKeys {
             names: names.chars().map(String::from).collect(),
             index,
@@ -90,17 +100,32 @@ mod tests {
             (keys("a", 9, "x", 1), false),
             (keys("a", 20, "x", 20), true),
             (keys("", 20, "x", 20), false),
-            (HeldKeys { has_restored_key: false, ..keys("a", 21, "x", 20) }, false),
+            (
+                HeldKeys {
+                    has_restored_key: false,
+                    ..keys("a", 21, "x", 20)
+                },
+                false,
+            ),
             (keys("", 20, "y", 1), false),
             (keys("a", 20, "y", 1), false),
             (keys("abc", 2, "y", 1), true),
             (keys("a", 5, "y", 5), true),
             (keys("a", 11, "", 0), false),
         ] {
-            assert_eq!(held.replaced_by(new.clone()).ok(), is_applied.then_some(new));
+            assert_eq!(
+                held.replaced_by(new.clone()).ok(),
+                is_applied.then_some(new)
+            );
         }
-        assert_eq!(held.replaced_by(keys("ab", 11, "", 0)), Ok(keys("ab", 11, "x", 1)));
-        let upgraded = HeldKeys { names: held.names, ..HeldKeys::default() };
+        assert_eq!(
+            held.replaced_by(keys("ab", 11, "", 0)),
+            Ok(keys("ab", 11, "x", 1))
+        );
+        let upgraded = HeldKeys {
+            names: held.names,
+            ..HeldKeys::default()
+        };
         assert_eq!(
             ["", "a"].map(|names| upgraded.replaced_by(keys(names, 5, "y", 1)).is_ok()),
             [false, true]

@@ -45,8 +45,17 @@ pub struct Updater {
 impl Updater {
     /// `owes_reload` is true if an earlier process may have ended between a rename and the reload.
     pub fn new(name: String, prefix: String, owes_reload: bool) -> Updater {
-        let status = SyncStatus { name, prefix, ..SyncStatus::default() };
-        Updater { status, update: Default::default(), owes_reload, failures: 0 }
+        let status = SyncStatus {
+            name,
+            prefix,
+            ..SyncStatus::default()
+        };
+        Updater {
+            status,
+            update: Default::default(),
+            owes_reload,
+            failures: 0,
+        }
     }
 
     pub fn status(&self) -> &SyncStatus {
@@ -116,23 +125,46 @@ mod tests {
 
     /// The steps of an update in which one step fails.
     fn update(updater: &mut Updater, index: u64, differs: bool, fails: Option<Step>) -> Vec<Step> {
-        let first = updater.begin(KeysVersion { index, pushes: Vec::new() }, index.to_string());
+        let first = updater.begin(
+            KeysVersion {
+                index,
+                pushes: Vec::new(),
+            },
+            index.to_string(),
+        );
         let next = |step: &Step| {
-            updater.next(*step, if fails == Some(*step) { Err("no".into()) } else { Ok(differs) })
+            updater.next(
+                *step,
+                if fails == Some(*step) {
+                    Err("no".into())
+                } else {
+                    Ok(differs)
+                },
+            )
         };
         std::iter::successors(Some(first), next).collect()
     }
 
     fn applied(updater: &Updater) -> Option<u64> {
-        updater.status().applied.as_ref().map(|version| version.index)
+        updater
+            .status()
+            .applied
+            .as_ref()
+            .map(|version| version.index)
     }
 
     #[test]
     fn a_refused_version_leaves_the_old_one_and_is_tried_again() {
         let mut updater = Updater::new("f".into(), "p/".into(), false);
         assert_eq!(update(&mut updater, 1, false, None), [Step::Stage]);
-        assert_eq!(update(&mut updater, 2, true, Some(Step::Check)), [Step::Stage, Step::Check]);
-        assert_eq!((applied(&updater), updater.retry_after()), (Some(1), Some(RETRY_AFTER)));
+        assert_eq!(
+            update(&mut updater, 2, true, Some(Step::Check)),
+            [Step::Stage, Step::Check]
+        );
+        assert_eq!(
+            (applied(&updater), updater.retry_after()),
+            (Some(1), Some(RETRY_AFTER))
+        );
         assert_eq!(update(&mut updater, 3, true, None).len(), 4);
         assert_eq!((applied(&updater), updater.retry_after()), (Some(3), None));
         assert_eq!(updater.status().error, "");
@@ -143,7 +175,10 @@ mod tests {
         let mut updater = Updater::new("f".into(), "p/".into(), false);
         update(&mut updater, 1, true, Some(Step::Reload));
         assert_eq!(applied(&updater), None);
-        assert_eq!(update(&mut updater, 1, false, None), [Step::Stage, Step::Reload]);
+        assert_eq!(
+            update(&mut updater, 1, false, None),
+            [Step::Stage, Step::Reload]
+        );
         assert_eq!(applied(&updater), Some(1));
     }
 

@@ -35,7 +35,11 @@ pub(super) fn foreign(node_name: &str, service: &str, check: &str) -> CatalogCom
         modify_index: Index(0),
     };
     CatalogCommand::Register(Box::new(Register {
-        node: NodeRow { node: node_name.into(), id: String::new(), ..node() },
+        node: NodeRow {
+            node: node_name.into(),
+            id: String::new(),
+            ..node()
+        },
         skip_node_update: true,
         service: Some(row(service)),
         checks: vec![check_row(check)],
@@ -44,7 +48,11 @@ pub(super) fn foreign(node_name: &str, service: &str, check: &str) -> CatalogCom
 
 fn ids(world: &World) -> (BTreeSet<String>, BTreeSet<String>) {
     let found = world.snapshot();
-    let services = found.services.iter().map(|row| row.id.to_string()).collect();
+    let services = found
+        .services
+        .iter()
+        .map(|row| row.id.to_string())
+        .collect();
     let checks = found.checks.iter().map(|row| row.id.to_string()).collect();
     (services, checks)
 }
@@ -57,8 +65,10 @@ fn anti_entropy_continues_after_the_answer_to_a_catalog_read_is_lost() {
     world.run_for(200.0);
     world.faults.reads_take = Duration::ZERO;
     let body = parse(r#"{"Name":"two"}"#);
-    let request =
-        Request::RegisterService { definition: Box::new(body), replace_existing_checks: false };
+    let request = Request::RegisterService {
+        definition: Box::new(body),
+        replace_existing_checks: false,
+    };
     world.step(Input::Request(RequestId(1 << 40), Box::new(request)));
     world.run_for(300.0);
     assert!(ids(&world).0.contains("two"));
@@ -67,9 +77,14 @@ fn anti_entropy_continues_after_the_answer_to_a_catalog_read_is_lost() {
 #[test]
 fn a_reload_takes_effect_at_once_and_updates_the_node_metadata() {
     let mut world = World::new();
-    world.register(r#"{"Name":"s","Check":{"TTL":"10s"}}"#).unwrap();
+    world
+        .register(r#"{"Name":"s","Check":{"TTL":"10s"}}"#)
+        .unwrap();
     let node_meta = Some(TextMap::from(BTreeMap::from([("rack".into(), "b".into())])));
-    let renewed = ReloadedSettings { node_meta: node_meta.clone(), discard_check_output: true };
+    let renewed = ReloadedSettings {
+        node_meta: node_meta.clone(),
+        discard_check_output: true,
+    };
     world.request(Request::Reload(renewed.clone())).unwrap();
     assert_eq!(world.snapshot().node.unwrap().meta, node_meta);
     world.ttl("service:s", "passing", "words").unwrap();
@@ -84,10 +99,15 @@ fn a_reload_takes_effect_at_once_and_updates_the_node_metadata() {
 #[test]
 fn a_registration_is_in_the_catalog_when_it_is_answered() {
     let mut world = World::new();
-    world.register(r#"{"ID":"a","Name":"s","Port":1,"Check":{"TTL":"10s"}}"#).unwrap();
+    world
+        .register(r#"{"ID":"a","Name":"s","Port":1,"Check":{"TTL":"10s"}}"#)
+        .unwrap();
     assert_eq!(world.catalog_service("a").unwrap().port, 1);
     let check = world.catalog_check("service:a").unwrap();
-    assert_eq!((check.service_name.as_str(), check.kind.as_str()), ("s", "ttl"));
+    assert_eq!(
+        (check.service_name.as_str(), check.kind.as_str()),
+        ("s", "ttl")
+    );
     world.deregister("a").unwrap();
     assert!(world.catalog_service("a").is_none() && world.catalog_check("service:a").is_none());
 }
@@ -95,16 +115,22 @@ fn a_registration_is_in_the_catalog_when_it_is_answered() {
 #[test]
 fn a_change_during_a_catalog_read_is_written() {
     let mut world = World::new();
-    world.register_check(r#"{"ID":"c","Name":"c","TTL":"1h"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"c","Name":"c","TTL":"1h"}"#)
+        .unwrap();
     world.run_for(1.0);
     world.faults.reads_take = secs(2.0);
     world.step(Input::Request(RequestId(999), Box::new(Request::SyncNow)));
     world.run_for(0.1);
-    let node: CatalogCommand =
-        CatalogCommand::Deregister(Deregister { node: "node1".into(), ..Deregister::default() });
+    let node: CatalogCommand = CatalogCommand::Deregister(Deregister {
+        node: "node1".into(),
+        ..Deregister::default()
+    });
     world.external_write(node);
     // The answer to the read still has the check.
-    world.register_check(r#"{"ID":"c","Name":"c","TTL":"1h"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"c","Name":"c","TTL":"1h"}"#)
+        .unwrap();
     assert!(world.catalog_check("c").is_some());
 }
 
@@ -115,7 +141,10 @@ fn a_comparison_that_is_requested_during_a_read_follows_it_at_once() {
     world.run_for(2.0);
     world.faults.reads_take = secs(0.1);
     for request in [998, 999] {
-        world.step(Input::Request(RequestId(request), Box::new(Request::SyncNow)));
+        world.step(Input::Request(
+            RequestId(request),
+            Box::new(Request::SyncNow),
+        ));
     }
     world.run_for(0.5);
     // Both comparisons are over, so only the periodic one would repair this.
@@ -138,7 +167,10 @@ fn an_identical_registration_is_not_written() {
     let written = world.proposals;
     world.ttl("service:s", "passing", "").unwrap();
     world.run_for(600.0);
-    assert_eq!(world.proposals, written, "comparisons find nothing to write");
+    assert_eq!(
+        world.proposals, written,
+        "comparisons find nothing to write"
+    );
     world.register(body).unwrap();
     assert_eq!(world.catalog_service("s").unwrap().modify_index, index);
 }
@@ -151,13 +183,20 @@ fn many_changes_share_few_writes() {
     for at in 0..1000 {
         let body = format!(r#"{{"ID":"s{at}","Name":"s","Check":{{"TTL":"1h"}}}}"#);
         let definition = Box::new(parse(&body));
-        let request = Request::RegisterService { definition, replace_existing_checks: false };
+        let request = Request::RegisterService {
+            definition,
+            replace_existing_checks: false,
+        };
         world.step(Input::Request(RequestId(5000 + at), Box::new(request)));
     }
     world.run_for(1.0);
     assert_eq!(ids(&world).0.len(), 1000);
     assert_eq!(world.answers.len(), 1000);
-    assert!(world.proposals - before <= 12, "{}", world.proposals - before);
+    assert!(
+        world.proposals - before <= 12,
+        "{}",
+        world.proposals - before
+    );
 }
 
 #[test]
@@ -169,12 +208,18 @@ fn unknown_rows_of_this_node_are_removed_and_other_nodes_are_not_changed() {
     world.external_write(foreign("node2", "stranger", "strange-check"));
     world.run_for(121.0);
     let persisted = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-    assert_eq!(ids(&world), (persisted(&["consul", "mine"]), persisted(&["serfHealth"])));
+    assert_eq!(
+        ids(&world),
+        (persisted(&["consul", "mine"]), persisted(&["serfHealth"]))
+    );
     let view = world.view();
     let other = NodeName::from("node2");
     assert_eq!(view.catalog().services_on(&other).count(), 1);
     assert_eq!(view.catalog().checks_on(&other).count(), 1);
-    assert!(world.notes.iter().any(|(_, note)| *note == Note::NotOurs { id: "stranger".into() }));
+    assert!(world.notes.iter().any(|(_, note)| *note
+        == Note::NotOurs {
+            id: "stranger".into()
+        }));
 }
 
 #[test]
@@ -185,7 +230,11 @@ fn the_rows_of_another_agent_with_the_same_name_stay_until_it_is_gone() {
     };
     theirs.node.id = "b".into();
     theirs.skip_node_update = false;
-    let whole_node = Deregister { node: "node1".into(), service_id: None, check_id: None };
+    let whole_node = Deregister {
+        node: "node1".into(),
+        service_id: None,
+        check_id: None,
+    };
     world.external_write(CatalogCommand::Deregister(whole_node));
     world.external_write(CatalogCommand::Register(theirs.clone()));
     world.run_for(121.0);
@@ -193,9 +242,10 @@ fn the_rows_of_another_agent_with_the_same_name_stay_until_it_is_gone() {
     world.run_for(300.0);
     assert_eq!(ids(&world).0, BTreeSet::from(["theirs".to_owned()]));
     let address = theirs.node.address.clone();
-    assert!(
-        world.notes.iter().any(|(_, note)| *note == Note::NameTaken { address: address.clone() })
-    );
+    assert!(world.notes.iter().any(|(_, note)| *note
+        == Note::NameTaken {
+            address: address.clone()
+        }));
     theirs.checks[0].status = CheckStatus::Critical;
     world.external_write(CatalogCommand::Register(theirs));
     world.run_for(20.0);
@@ -211,12 +261,20 @@ fn the_rows_of_a_copied_agent_stay_as_long_as_the_pool_prefers_it() {
     world.external_write(foreign("node1", "theirs", "their-check"));
     world.register(r#"{"Name":"later"}"#).unwrap();
     world.run_for(300.0);
-    assert_eq!(ids(&world).0, BTreeSet::from(["mine".to_owned(), "theirs".to_owned()]));
-    let taken = Note::NameTaken { address: "10.0.0.9".into() };
+    assert_eq!(
+        ids(&world).0,
+        BTreeSet::from(["mine".to_owned(), "theirs".to_owned()])
+    );
+    let taken = Note::NameTaken {
+        address: "10.0.0.9".into(),
+    };
     assert!(world.notes.iter().any(|(_, note)| *note == taken));
     world.step(Input::NameHolder(None));
     world.run_for(20.0);
-    assert_eq!(ids(&world).0, BTreeSet::from(["later".to_owned(), "mine".to_owned()]));
+    assert_eq!(
+        ids(&world).0,
+        BTreeSet::from(["later".to_owned(), "mine".to_owned()])
+    );
 }
 
 #[test]
@@ -228,14 +286,25 @@ fn an_earlier_process_that_holds_the_name_for_seconds_causes_no_warning() {
         world.step(Input::NameHolder(None));
         world.run_for(60.0);
     }
-    assert!(!world.notes.iter().any(|(_, note)| matches!(note, Note::NameTaken { .. })));
+    assert!(
+        !world
+            .notes
+            .iter()
+            .any(|(_, note)| matches!(note, Note::NameTaken { .. }))
+    );
 }
 
 #[test]
 fn rows_that_vanished_from_the_catalog_are_written_again() {
     let mut world = World::new();
-    world.register(r#"{"Name":"s","Check":{"TTL":"1h"}}"#).unwrap();
-    let whole_node = Deregister { node: "node1".into(), service_id: None, check_id: None };
+    world
+        .register(r#"{"Name":"s","Check":{"TTL":"1h"}}"#)
+        .unwrap();
+    let whole_node = Deregister {
+        node: "node1".into(),
+        service_id: None,
+        check_id: None,
+    };
     world.external_write(CatalogCommand::Deregister(whole_node));
     assert!(world.catalog_service("s").is_none());
     world.run_for(121.0);
@@ -268,7 +337,9 @@ fn tags_in_the_catalog_win_with_enable_tag_override() {
             "{name}"
         );
         assert_eq!(world.services[name].tags, expected, "{name}");
-        let tags = world.checks[&format!("service:{name}")].service_tags.clone();
+        let tags = world.checks[&format!("service:{name}")]
+            .service_tags
+            .clone();
         assert_eq!(
             tags,
             Some(vec!["mine".to_owned()]),
@@ -286,7 +357,10 @@ fn a_request_is_answered_after_a_failed_write_which_is_retried() {
     assert!(world.catalog_service("s").is_none());
     world.run_for(120.0);
     // At most every fifteen seconds once it has failed for a while.
-    let failures = world.notes.iter().filter(|(_, note)| matches!(note, Note::SyncFailed { .. }));
+    let failures = world
+        .notes
+        .iter()
+        .filter(|(_, note)| matches!(note, Note::SyncFailed { .. }));
     assert!((8..=16).contains(&failures.count()));
     world.cluster = Cluster::Accepts;
     world.run_for(15.0);
@@ -309,7 +383,10 @@ fn a_request_is_answered_after_a_failed_read_which_is_retried() {
     }));
     world.run_for(120.0);
     assert!(world.catalog_service("s").is_none());
-    let failures = world.notes.iter().filter(|(_, note)| matches!(note, Note::SyncFailed { .. }));
+    let failures = world
+        .notes
+        .iter()
+        .filter(|(_, note)| matches!(note, Note::SyncFailed { .. }));
     assert!((8..=16).contains(&failures.count()));
     world.faults.reads_fail = false;
     world.run_for(15.0);
@@ -330,7 +407,10 @@ fn an_item_that_the_cluster_refuses_does_not_block_the_others() {
     world.run_for(300.0);
     for at in 0..20 {
         let expected = if at == 7 { 0 } else { at + 1 };
-        assert_eq!(world.catalog_service(&format!("s{at}")).unwrap().port, expected);
+        assert_eq!(
+            world.catalog_service(&format!("s{at}")).unwrap().port,
+            expected
+        );
     }
     world.faults.refused_service = None;
     world.run_for(60.0);
@@ -370,14 +450,21 @@ fn play(world: &mut World, step: Step) {
     let status = |which: u8| ["passing", "warning", "critical"][usize::from(which) % 3];
     match step {
         Step::Register(id, port, replace) => {
-            let check = if port == 0 { "" } else { r#","Check":{"TTL":"20s"}"# };
+            let check = if port == 0 {
+                ""
+            } else {
+                r#","Check":{"TTL":"20s"}"#
+            };
             let body = format!(r#"{{"ID":"s{id}","Name":"s","Port":{port}{check}}}"#);
             world.register_replacing(&body, replace).unwrap();
         }
         Step::Deregister(id) => {
             let in_catalog = world.deregister(&format!("s{id}")).is_ok();
             if in_catalog && world.cluster == Cluster::Accepts {
-                assert!(world.catalog_service(&format!("s{id}")).is_none(), "answered too early");
+                assert!(
+                    world.catalog_service(&format!("s{id}")).is_none(),
+                    "answered too early"
+                );
             }
         }
         Step::Check(id, service) => {

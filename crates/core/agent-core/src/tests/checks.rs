@@ -6,8 +6,17 @@ use crate::CheckDelays;
 #[test]
 fn a_first_run_waits_for_the_configured_delay_or_for_a_shorter_interval() {
     for (interval, first_run) in [("10s", 10.0), ("1h", 60.0)] {
-        let check_delays = CheckDelays { first_run: secs(60.0), ..CheckDelays::default() };
-        let mut world = World::with(Settings { check_delays, ..settings(7) }, Vec::new());
+        let check_delays = CheckDelays {
+            first_run: secs(60.0),
+            ..CheckDelays::default()
+        };
+        let mut world = World::with(
+            Settings {
+                check_delays,
+                ..settings(7)
+            },
+            Vec::new(),
+        );
         let body = format!(r#"{{"Name":"n","TCP":"127.0.0.1:1","Interval":"{interval}"}}"#);
         world.register_check(&body).unwrap();
         world.run_to(secs(first_run - 0.5));
@@ -23,40 +32,62 @@ fn first_runs_start_within_seconds_and_second_runs_spread_over_the_interval() {
     for at in 0..200 {
         let body = format!(r#"{{"ID":"c{at}","Name":"n","TCP":"127.0.0.1:1","Interval":"10h"}}"#);
         let check = Box::new(parse(&body));
-        world.step(Input::Request(RequestId(1000 + at), Box::new(Request::RegisterCheck(check))));
+        world.step(Input::Request(
+            RequestId(1000 + at),
+            Box::new(Request::RegisterCheck(check)),
+        ));
     }
     // The numbers of next runs in equal parts of the time.
     let spread = |world: &World, part_secs: u64| {
         let mut next = BTreeMap::new();
         for (at, probe) in &world.probes {
-            next.entry(probe.check.clone()).or_insert(at.as_secs() / part_secs);
+            next.entry(probe.check.clone())
+                .or_insert(at.as_secs() / part_secs);
         }
         assert_eq!(next.len(), 200);
         let mut counts = BTreeMap::new();
-        next.values().for_each(|part| *counts.entry(*part).or_insert(0) += 1);
+        next.values()
+            .for_each(|part| *counts.entry(*part).or_insert(0) += 1);
         counts.into_values().collect::<Vec<usize>>()
     };
     world.run_to(secs(4.99));
     assert!(world.probes.is_empty(), "a new service may not listen yet");
     world.run_to(secs(8.01));
     let seconds = spread(&world, 1);
-    assert!(seconds.len() == 3 && seconds.iter().all(|count| *count >= 40), "{seconds:?}");
+    assert!(
+        seconds.len() == 3 && seconds.iter().all(|count| *count >= 40),
+        "{seconds:?}"
+    );
     world.probes.clear();
     let hour = 3600.0;
     world.run_to(secs(10.01 * hour));
     let hours = spread(&world, 3600);
-    assert!(hours.iter().take(10).all(|count| (5..=40).contains(count)), "{hours:?}");
+    assert!(
+        hours.iter().take(10).all(|count| (5..=40).contains(count)),
+        "{hours:?}"
+    );
     // After that, each check runs at its interval.
     let first = world.probes[0].clone();
     world.run_to(secs(20.02 * hour));
-    let next =
-        world.probes.iter().filter(|(_, probe)| probe.check == first.1.check).nth(1).unwrap();
+    let next = world
+        .probes
+        .iter()
+        .filter(|(_, probe)| probe.check == first.1.check)
+        .nth(1)
+        .unwrap();
     assert_eq!(next.0 - first.0, secs(10.0 * hour));
     // Another agent uses different times.
     let mut other = World::with(settings(8), Vec::new());
-    other.register_check(r#"{"ID":"c0","Name":"n","TCP":"127.0.0.1:1","Interval":"10h"}"#).unwrap();
+    other
+        .register_check(r#"{"ID":"c0","Name":"n","TCP":"127.0.0.1:1","Interval":"10h"}"#)
+        .unwrap();
     other.run_for(10.0 * hour);
-    let of_first = world.probes.iter().find(|(_, probe)| probe.check.as_str() == "c0").unwrap().0;
+    let of_first = world
+        .probes
+        .iter()
+        .find(|(_, probe)| probe.check.as_str() == "c0")
+        .unwrap()
+        .0;
     assert_ne!(other.probes[1].0, of_first);
 }
 
@@ -66,10 +97,15 @@ fn the_first_failure_of_a_check_reaches_the_catalog_with_its_output_at_once() {
     world
         .register(r#"{"Name":"s","Check":{"TCP":"127.0.0.1:1","Interval":"1s","CheckID":"p"}}"#)
         .unwrap();
-    world.register_check(r#"{"ID":"t","Name":"n","TTL":"1h"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"t","Name":"n","TTL":"1h"}"#)
+        .unwrap();
     world.ttl("t", "critical", "no disk").unwrap();
     world.run_for(1.1);
-    assert_eq!(world.catalog_check("p").unwrap().output, "connection refused");
+    assert_eq!(
+        world.catalog_check("p").unwrap().output,
+        "connection refused"
+    );
     assert_eq!(world.catalog_check("t").unwrap().output, "no disk");
     // Later changes of the output alone wait.
     world.ttl("t", "critical", "still no disk").unwrap();
@@ -79,10 +115,18 @@ fn the_first_failure_of_a_check_reaches_the_catalog_with_its_output_at_once() {
 
 #[test]
 fn the_interval_counts_from_start_to_start() {
-    for (takes, gap) in [(0.001, 5.0), (2.0, 5.0), (4.999, 5.0), (5.0, 10.0), (6.0, 10.0)] {
+    for (takes, gap) in [
+        (0.001, 5.0),
+        (2.0, 5.0),
+        (4.999, 5.0),
+        (5.0, 10.0),
+        (6.0, 10.0),
+    ] {
         let mut world = World::new();
         world.target.fails_in = secs(takes);
-        world.register_check(r#"{"Name":"n","TCP":"127.0.0.1:1","Interval":"5s"}"#).unwrap();
+        world
+            .register_check(r#"{"Name":"n","TCP":"127.0.0.1:1","Interval":"5s"}"#)
+            .unwrap();
         world.run_for(120.0);
         let mut gaps = world.probes.windows(2).map(|pair| pair[1].0 - pair[0].0);
         assert!(world.probes.len() > 6);
@@ -93,17 +137,35 @@ fn the_interval_counts_from_start_to_start() {
 
 #[test]
 fn a_limit_of_a_check_that_the_agent_replaces_is_noted() {
-    let check_delays = CheckDelays { removal: secs(60.0), ..CheckDelays::default() };
-    let settings = Settings { check_delays, ..settings(7) };
+    let check_delays = CheckDelays {
+        removal: secs(60.0),
+        ..CheckDelays::default()
+    };
+    let settings = Settings {
+        check_delays,
+        ..settings(7)
+    };
     let mut world = World::with(settings, Vec::new());
     let body =
         r#"{"Name":"n","TTL":"9s","OutputMaxSize":5000,"DeregisterCriticalServiceAfter":"1s"}"#;
     world.register_check(body).unwrap();
     for expected in [
-        Note::OutputLimitLowered { check: "n".into(), configured_bytes: 5000, used_bytes: 4096 },
-        Note::RemovalDelayed { check: "n".into(), configured: secs(1.0), used: secs(60.0) },
+        Note::OutputLimitLowered {
+            check: "n".into(),
+            configured_bytes: 5000,
+            used_bytes: 4096,
+        },
+        Note::RemovalDelayed {
+            check: "n".into(),
+            configured: secs(1.0),
+            used: secs(60.0),
+        },
     ] {
-        assert!(world.notes.iter().any(|(_, note)| *note == expected), "{:?}", world.notes);
+        assert!(
+            world.notes.iter().any(|(_, note)| *note == expected),
+            "{:?}",
+            world.notes
+        );
     }
 }
 
@@ -113,14 +175,30 @@ fn an_interval_below_a_second_is_raised() {
     let body = r#"{"Name":"n","TCP":"127.0.0.1:1","Interval":"1ms"}"#;
     world.register_check(body).unwrap();
     world.run_for(10.0);
-    assert!((9..=11).contains(&world.probes.len()), "{}", world.probes.len());
+    assert!(
+        (9..=11).contains(&world.probes.len()),
+        "{}",
+        world.probes.len()
+    );
     // The note appears once, and not for a check with an interval of a second.
     world.register_check(body).unwrap();
-    world.register_check(r#"{"Name":"o","TCP":"127.0.0.1:1","Interval":"1s"}"#).unwrap();
-    let raised = world.notes.iter().filter(|(_, note)| matches!(note, Note::IntervalRaised { .. }));
+    world
+        .register_check(r#"{"Name":"o","TCP":"127.0.0.1:1","Interval":"1s"}"#)
+        .unwrap();
+    let raised = world
+        .notes
+        .iter()
+        .filter(|(_, note)| matches!(note, Note::IntervalRaised { .. }));
     let raised: Vec<_> = raised.map(|(_, note)| note.clone()).collect();
     let configured = Duration::from_millis(1);
-    assert_eq!(raised, [Note::IntervalRaised { check: "n".into(), configured, every: secs(1.0) }]);
+    assert_eq!(
+        raised,
+        [Note::IntervalRaised {
+            check: "n".into(),
+            configured,
+            every: secs(1.0)
+        }]
+    );
 }
 
 #[test]
@@ -137,7 +215,9 @@ fn registering_a_check_again_does_not_delay_its_next_run() {
 #[test]
 fn a_ttl_check_expires_without_updates() {
     let mut world = World::new();
-    world.register(r#"{"Name":"s","Check":{"TTL":"10s","Status":"passing"}}"#).unwrap();
+    world
+        .register(r#"{"Name":"s","Check":{"TTL":"10s","Status":"passing"}}"#)
+        .unwrap();
     let id = "service:s";
     for _ in 0..5 {
         world.run_for(8.0);
@@ -151,9 +231,14 @@ fn a_ttl_check_expires_without_updates() {
     assert_eq!(world.status(id), ("critical".into(), expired.into()));
     assert_eq!(world.catalog_status(id), "critical");
     world.ttl(id, "warning", "").unwrap();
-    assert_eq!((world.status(id).1, world.catalog_status(id)), (String::new(), "warning".into()));
+    assert_eq!(
+        (world.status(id).1, world.catalog_status(id)),
+        (String::new(), "warning".into())
+    );
     // Without any earlier output, the text is shorter.
-    world.register_check(r#"{"ID":"t","Name":"n","TTL":"1s","Status":"passing"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"t","Name":"n","TTL":"1s","Status":"passing"}"#)
+        .unwrap();
     world.run_for(1.1);
     assert_eq!(world.status("t"), ("critical".into(), "TTL expired".into()));
 }
@@ -161,16 +246,25 @@ fn a_ttl_check_expires_without_updates() {
 #[test]
 fn the_output_of_a_ttl_check_is_truncated_to_its_limit() {
     let mut world = World::new();
-    world.register_check(r#"{"ID":"t","Name":"n","TTL":"600s","OutputMaxSize":10}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"t","Name":"n","TTL":"600s","OutputMaxSize":10}"#)
+        .unwrap();
     world.ttl("t", "passing", "more than ten letters").unwrap();
     let cut = "more than  ... (captured 10 of 21 bytes)";
     assert_eq!(world.status("t"), ("passing".into(), cut.into()));
     world.ttl("t", "passing", "short").unwrap();
     assert_eq!(world.status("t").1, "short");
     // A check can lower the agent's limit, but not raise it.
-    world.register_check(r#"{"ID":"u","Name":"n","TTL":"600s","OutputMaxSize":100000}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"u","Name":"n","TTL":"600s","OutputMaxSize":100000}"#)
+        .unwrap();
     world.ttl("u", "passing", &"é".repeat(4000)).unwrap();
-    assert!(world.status("u").1.ends_with("é ... (captured 4096 of 8000 bytes)"));
+    assert!(
+        world
+            .status("u")
+            .1
+            .ends_with("é ... (captured 4096 of 8000 bytes)")
+    );
 }
 
 #[test]
@@ -203,7 +297,10 @@ fn a_critical_check_of_the_node_removes_no_service() {
     let body = r#"{"Name":"n","TTL":"1s","DeregisterCriticalServiceAfter":"1s"}"#;
     world.register_check(body).unwrap();
     world.run_for(120.0);
-    assert_eq!((world.removed_at(), world.services.len(), world.checks.len()), (None, 1, 1));
+    assert_eq!(
+        (world.removed_at(), world.services.len(), world.checks.len()),
+        (None, 1, 1)
+    );
 }
 
 #[test]
@@ -225,19 +322,30 @@ fn thresholds_delay_a_change_of_status() {
         world.run_for(0.25);
     }
     let states: Vec<&str> = history.iter().map(|(_, status)| status.as_str()).collect();
-    assert_eq!(states, ["critical", "passing", "warning", "critical", "passing"]);
+    assert_eq!(
+        states,
+        ["critical", "passing", "warning", "critical", "passing"]
+    );
     let spans: Vec<u64> = history.iter().map(|(at, _)| *at).collect();
-    assert!((32..=34).contains(&spans[2]) && (35..=37).contains(&spans[3]), "{history:?}");
+    assert!(
+        (32..=34).contains(&spans[2]) && (35..=37).contains(&spans[3]),
+        "{history:?}"
+    );
     assert!((94..=96).contains(&spans[4]), "{history:?}");
 }
 
 #[test]
 fn a_changed_output_reaches_the_catalog_later() {
     let mut world = World::new();
-    world.register_check(r#"{"ID":"t","Name":"n","TTL":"1h","Status":"passing"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"t","Name":"n","TTL":"1h","Status":"passing"}"#)
+        .unwrap();
     world.ttl("t", "passing", "new").unwrap();
     let in_catalog = |world: &World| world.catalog_check("t").unwrap().output.clone();
-    assert_eq!((world.status("t").1, in_catalog(&world)), ("new".into(), String::new()));
+    assert_eq!(
+        (world.status("t").1, in_catalog(&world)),
+        ("new".into(), String::new())
+    );
     // Comparisons with the catalog do not write it earlier.
     world.run_for(149.0);
     assert_eq!(in_catalog(&world), "");
@@ -272,7 +380,9 @@ fn an_alias_check_has_the_worst_status_of_its_service() {
     world.deregister("al").unwrap();
     expect(&world, "critical", "Service al could not be found on node ");
     // An alias check of its own service does not grow its output forever.
-    world.register_check(r#"{"ID":"me","Name":"me","AliasService":"other"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"me","Name":"me","AliasService":"other"}"#)
+        .unwrap();
     world.run_for(5.0);
     assert!(world.status("me").1.len() < 200);
 }
@@ -280,17 +390,24 @@ fn an_alias_check_has_the_worst_status_of_its_service() {
 #[test]
 fn alias_checks_of_the_node_ignore_each_other() {
     let mut world = World::new();
-    world.register(r#"{"Name":"db","Check":{"CheckID":"w","TTL":"600s"}}"#).unwrap();
+    world
+        .register(r#"{"Name":"db","Check":{"CheckID":"w","TTL":"600s"}}"#)
+        .unwrap();
     for id in ["a", "b"] {
         let check = format!(r#"{{"ID":"{id}","Name":"{id}","AliasService":"db"}}"#);
         world.register_check(&check).unwrap();
     }
     for status in ["critical", "passing", "critical", "passing"] {
         world.ttl("w", status, "").unwrap();
-        assert_eq!((world.status("a").0, world.status("b").0), (status.into(), status.into()));
+        assert_eq!(
+            (world.status("a").0, world.status("b").0),
+            (status.into(), status.into())
+        );
     }
     // Other checks of the node count.
-    world.register_check(r#"{"ID":"disk","Name":"disk","TTL":"600s"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"disk","Name":"disk","TTL":"600s"}"#)
+        .unwrap();
     assert_eq!(world.status("a").0, "critical");
 }
 
@@ -304,13 +421,21 @@ fn an_alias_check_can_follow_another_node() {
     assert_eq!(world.status("f"), ("critical".into(), unknown.into()));
     world.external_write(super::anti_entropy::foreign("node2", "db", "c"));
     world.run_for(5.0);
-    assert_eq!(world.status("f"), ("passing".into(), "All checks passing.".into()));
+    assert_eq!(
+        world.status("f"),
+        ("passing".into(), "All checks passing.".into())
+    );
     assert_eq!(world.catalog_status("f"), "passing");
     // Without a service, only the node's own checks count. If the catalog is unreachable, the check
     // is critical.
-    world.register_check(r#"{"ID":"n","Name":"n","AliasNode":"nosuch"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"n","Name":"n","AliasNode":"nosuch"}"#)
+        .unwrap();
     world.run_for(1.0);
-    assert_eq!(world.status("n"), ("passing".into(), "No checks found.".into()));
+    assert_eq!(
+        world.status("n"),
+        ("passing".into(), "No checks found.".into())
+    );
     world.cluster = Cluster::Refuses;
     world.run_for(5.0);
     let unread = "Node node2 could not be read from the catalog: no leader";
@@ -326,14 +451,19 @@ fn an_alias_check_can_follow_another_node() {
 #[test]
 fn maintenance_mode_is_a_critical_check_with_a_reason() {
     let mut world = World::new();
-    world.register(r#"{"ID":"web1","Name":"web","Tags":["a"]}"#).unwrap();
+    world
+        .register(r#"{"ID":"web1","Name":"web","Tags":["a"]}"#)
+        .unwrap();
     world.maintain(Some("web1"), true, "");
     let check = world.checks["_service_maintenance:web1"].clone();
     assert_eq!(
         (check.name.as_str(), check.kind.as_str()),
         ("Service Maintenance Mode", "maintenance")
     );
-    assert_eq!((check.status.as_str(), check.interval.as_str()), ("critical", ""));
+    assert_eq!(
+        (check.status.as_str(), check.interval.as_str()),
+        ("critical", "")
+    );
     assert!(
         check
             .notes
@@ -343,7 +473,9 @@ fn maintenance_mode_is_a_critical_check_with_a_reason() {
     world.register(r#"{"ID":"web1","Name":"web"}"#).unwrap();
     assert!(world.checks.contains_key("_service_maintenance:web1"));
     // Replacing all checks ends maintenance mode. Source: recording random/agent2.
-    world.register_replacing(r#"{"ID":"web1","Name":"web"}"#, true).unwrap();
+    world
+        .register_replacing(r#"{"ID":"web1","Name":"web"}"#, true)
+        .unwrap();
     assert!(!world.checks.contains_key("_service_maintenance:web1"));
     world.maintain(None, true, "first");
     world.maintain(None, true, "second");
@@ -359,17 +491,30 @@ fn maintenance_mode_is_a_critical_check_with_a_reason() {
 fn a_check_keeps_the_name_and_tags_that_its_service_had_when_it_was_registered() {
     let mut world = World::new();
     let check = r#""Check":{"TTL":"1h"}"#;
-    world.register(&format!(r#"{{"ID":"a","Name":"old","Tags":["x"],{check}}}"#)).unwrap();
+    world
+        .register(&format!(
+            r#"{{"ID":"a","Name":"old","Tags":["x"],{check}}}"#
+        ))
+        .unwrap();
     let published = |world: &World| {
         let check = &world.checks["service:a"];
         let in_catalog = world.catalog_check("service:a").unwrap();
         assert_eq!(in_catalog.service_name.as_str(), check.service_name);
-        assert_eq!(in_catalog.service_tags.as_deref(), check.service_tags.as_deref());
-        format!("{} {:?}", check.service_name, check.service_tags.as_deref().unwrap_or_default())
+        assert_eq!(
+            in_catalog.service_tags.as_deref(),
+            check.service_tags.as_deref()
+        );
+        format!(
+            "{} {:?}",
+            check.service_name,
+            check.service_tags.as_deref().unwrap_or_default()
+        )
     };
     world.register(r#"{"ID":"a","Name":"new"}"#).unwrap();
     assert_eq!(published(&world), r#"old ["x"]"#);
-    world.register(&format!(r#"{{"ID":"a","Name":"new",{check}}}"#)).unwrap();
+    world
+        .register(&format!(r#"{{"ID":"a","Name":"new",{check}}}"#))
+        .unwrap();
     assert_eq!(published(&world), "new []");
 }
 
@@ -377,7 +522,9 @@ fn a_check_keeps_the_name_and_tags_that_its_service_had_when_it_was_registered()
 #[test]
 fn the_output_of_an_alias_check_of_an_unknown_service_reaches_the_catalog_later() {
     let mut world = World::new();
-    world.register(r#"{"Name":"s","Check":{"AliasService":"none"}}"#).unwrap();
+    world
+        .register(r#"{"Name":"s","Check":{"AliasService":"none"}}"#)
+        .unwrap();
     let why = "Service none could not be found on node ";
     assert_eq!(world.status("service:s"), ("critical".into(), why.into()));
     assert_eq!(world.catalog_check("service:s").unwrap().output, "");

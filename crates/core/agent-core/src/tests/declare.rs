@@ -16,22 +16,35 @@ const ALONE: &str = r#"{"ID":"c","Name":"c","TTL":"1h","ServiceID":"web"}"#;
 #[test]
 fn services_no_longer_declared_are_removed_and_requested_ones_stay() {
     let mut world = World::new();
-    world.register(r#"{"Name":"mine","Check":{"TTL":"1h"}}"#).unwrap();
+    world
+        .register(r#"{"Name":"mine","Check":{"TTL":"1h"}}"#)
+        .unwrap();
     world.declare(&[WEB, SIDE], &[ALONE]).unwrap();
-    world.register_check(r#"{"ID":"by-request","Name":"n","TTL":"1h","ServiceID":"web"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"by-request","Name":"n","TTL":"1h","ServiceID":"web"}"#)
+        .unwrap();
     world.ttl("t", "passing", "fine").unwrap();
     world.ttl("c", "warning", "so so").unwrap();
     assert_eq!(world.catalog_status("c"), "warning");
     // A reload without changes writes nothing.
     let written = world.proposals;
     world.declare(&[WEB, SIDE], &[ALONE]).unwrap();
-    assert_eq!((world.status("t").0, world.status("c").0), ("passing".into(), "warning".into()));
+    assert_eq!(
+        (world.status("t").0, world.status("c").0),
+        ("passing".into(), "warning".into())
+    );
     assert!(world.checks.contains_key("by-request"));
     world.run_for(1.0);
     let index = world.catalog_service("web").unwrap().modify_index;
-    assert!(world.proposals <= written + 1 && index < Index(10), "{index:?}");
+    assert!(
+        world.proposals <= written + 1 && index < Index(10),
+        "{index:?}"
+    );
     world.declare(&[WEB], &[]).unwrap();
-    assert_eq!(names(&world), (vec!["mine", "web"], vec!["by-request", "service:mine", "t"]));
+    assert_eq!(
+        names(&world),
+        (vec!["mine", "web"], vec!["by-request", "service:mine", "t"])
+    );
     assert!(world.catalog_service("side-sidecar-proxy").is_none());
     world.declare(&[], &[]).unwrap();
     assert_eq!(names(&world), (vec!["mine"], vec!["service:mine"]));
@@ -47,22 +60,42 @@ fn one_invalid_definition_refuses_all_and_is_named() {
     let alive = r#"{"Name":"a","Check":{"TTL":"1s","CheckID":"alive"}}"#;
     let twice = "check ID \"alive\" is declared twice, first by service \"a\"";
     for (services, checks, which, why) in [
-        (vec![SIDE, r#"{"Name":"bad","Check":{"TTL":"-1s"}}"#], vec![], "service \"bad\"", ttl),
+        (
+            vec![SIDE, r#"{"Name":"bad","Check":{"TTL":"-1s"}}"#],
+            vec![],
+            "service \"bad\"",
+            ttl,
+        ),
         (
             vec![SIDE],
             vec![r#"{"Name":"lost","TTL":"1s","ServiceID":"web"}"#],
             "check \"lost\"",
             "ServiceID \"web\" does not exist",
         ),
-        (vec![SIDE, SIDE], vec![], "service \"side\"", "service ID \"side\" is declared twice"),
+        (
+            vec![SIDE, SIDE],
+            vec![],
+            "service \"side\"",
+            "service ID \"side\" is declared twice",
+        ),
         (
             vec![WEB],
             vec![ALONE, ALONE],
             "check \"c\"",
             "check ID \"c\" is declared twice, first by check \"c\"",
         ),
-        (vec![alive, &alive.replace("\"a\"", "\"b\"")], vec![], "service \"b\"", twice),
-        (vec![alive], vec![r#"{"ID":"alive","Name":"n","TTL":"1s"}"#], "check \"n\"", twice),
+        (
+            vec![alive, &alive.replace("\"a\"", "\"b\"")],
+            vec![],
+            "service \"b\"",
+            twice,
+        ),
+        (
+            vec![alive],
+            vec![r#"{"ID":"alive","Name":"n","TTL":"1s"}"#],
+            "check \"n\"",
+            twice,
+        ),
         (
             vec![
                 r#"{"Name":"a","Checks":[{"TTL":"1s","CheckID":"x"},{"TTL":"2s","CheckID":"x"}]}"#,
@@ -95,13 +128,19 @@ fn sidecars_declared_together_get_different_ports() {
     again.declare(&[SIDE], &[]).unwrap();
     again.declare(&[OTHER, SIDE], &[]).unwrap();
     let port = |name: &str| again.services[&format!("{name}-sidecar-proxy")].port;
-    assert_eq!([port("side"), port("other")], [21_000, 21_001], "a sidecar keeps its port");
+    assert_eq!(
+        [port("side"), port("other")],
+        [21_000, 21_001],
+        "a sidecar keeps its port"
+    );
 }
 
 #[test]
 fn a_declaration_wins_over_a_request_also_after_a_restart() {
     let mut world = World::new();
-    world.register(r#"{"Name":"web","Port":1,"Check":{"TTL":"1h","CheckID":"t"}}"#).unwrap();
+    world
+        .register(r#"{"Name":"web","Port":1,"Check":{"TTL":"1h","CheckID":"t"}}"#)
+        .unwrap();
     world.declare(&[WEB], &[]).unwrap();
     assert_eq!(world.services["web"].port, 80);
     world.run_for(5.0);
@@ -112,13 +151,24 @@ fn a_declaration_wins_over_a_request_also_after_a_restart() {
 #[test]
 fn enable_local_script_checks_allows_only_scripts_of_files() {
     let script = r#"{"ID":"s","Name":"s","Args":["true"],"Interval":"10s"}"#;
-    let mut world =
-        World::with(Settings { scripts: crate::Scripts::FilesOnly, ..settings(7) }, Vec::new());
-    assert!(matches!(world.register_check(script), Err(RequestError::Refused(_))));
+    let mut world = World::with(
+        Settings {
+            scripts: crate::Scripts::FilesOnly,
+            ..settings(7)
+        },
+        Vec::new(),
+    );
+    assert!(matches!(
+        world.register_check(script),
+        Err(RequestError::Refused(_))
+    ));
     world.declare(&[], &[script]).unwrap();
     assert_eq!(world.checks["s"].kind, "script");
     let mut other = World::new();
-    assert!(matches!(other.declare(&[], &[script]), Err(RequestError::Refused(_))));
+    assert!(matches!(
+        other.declare(&[], &[script]),
+        Err(RequestError::Refused(_))
+    ));
 }
 
 #[test]
@@ -126,7 +176,10 @@ fn the_refusal_of_a_script_in_a_file_names_both_keys() {
     let mut world = World::new();
     let check = r#"{"Name":"x","Args":["true"],"Interval":"600s"}"#;
     let refused = world.declare(&[], &[check]).unwrap_err().to_string();
-    assert!(refused.contains(tribune_api::messages::SCRIPTS_OF_FILES_DISABLED), "{refused}");
+    assert!(
+        refused.contains(tribune_api::messages::SCRIPTS_OF_FILES_DISABLED),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -135,18 +188,30 @@ fn a_check_whose_id_moves_to_another_service_is_reported() {
     let body = |name: &str| format!(r#"{{"Name":"{name}","Check":{{"TTL":"1h","CheckID":"x"}}}}"#);
     let replaced = |world: &World| {
         let is_one = |note: &Note| matches!(note, Note::CheckReplaced { .. });
-        world.notes.iter().map(|(_, note)| note.clone()).filter(is_one).collect::<Vec<_>>()
+        world
+            .notes
+            .iter()
+            .map(|(_, note)| note.clone())
+            .filter(is_one)
+            .collect::<Vec<_>>()
     };
     world.register(&body("a")).unwrap();
     world.register(&body("a")).unwrap();
     assert_eq!(replaced(&world), []);
     world.register(&body("b")).unwrap();
-    let moved = Note::CheckReplaced { check: "x".into(), from: "a".into(), by: "b".into() };
+    let moved = Note::CheckReplaced {
+        check: "x".into(),
+        from: "a".into(),
+        by: "b".into(),
+    };
     assert_eq!(replaced(&world), [moved]);
     assert_eq!(world.checks["x"].service_id, "b");
     // If a definition has two checks with one id, the last one runs.
     let twice = r#"{"Name":"c","Checks":[{"TTL":"1h","CheckID":"y"},
         {"TCP":"127.0.0.1:1","Interval":"1h","CheckID":"y"}]}"#;
     world.register(twice).unwrap();
-    assert_eq!((world.checks["y"].kind.as_str(), replaced(&world).len()), ("tcp", 2));
+    assert_eq!(
+        (world.checks["y"].kind.as_str(), replaced(&world).len()),
+        ("tcp", 2)
+    );
 }

@@ -10,7 +10,10 @@ fn web_with(token: &str) -> String {
 }
 
 fn set_agent_token(world: &mut World, secret: &str) {
-    world.core.set_tokens(AgentTokens { agent: secret.into(), ..AgentTokens::default() });
+    world.core.set_tokens(AgentTokens {
+        agent: secret.into(),
+        ..AgentTokens::default()
+    });
     world.run_for(0.1);
 }
 
@@ -68,10 +71,18 @@ fn an_agent_without_a_token_need_not_write_its_node() {
     let mut world = World::new();
     world.run_for(1.0);
     world.faults.denied_token = Some("");
-    let node = Deregister { node: "node1".into(), ..Deregister::default() };
+    let node = Deregister {
+        node: "node1".into(),
+        ..Deregister::default()
+    };
     world.external_write(CatalogCommand::Deregister(node));
     world.run_for(600.0);
-    assert!(world.notes.iter().any(|(_, note)| *note == Note::Denied("node".to_owned())));
+    assert!(
+        world
+            .notes
+            .iter()
+            .any(|(_, note)| *note == Note::Denied("node".to_owned()))
+    );
     assert!(!world.core.has_denied_items());
 }
 
@@ -80,7 +91,10 @@ fn a_repaired_policy_is_noticed_within_seconds_and_the_tries_are_not_logged() {
     for denied_for_s in [600.0, 617.0, 655.0] {
         let mut world = with_denied_check();
         world.run_for(denied_for_s);
-        let notes = world.notes.iter().filter(|(_, note)| matches!(note, Note::Denied(_)));
+        let notes = world
+            .notes
+            .iter()
+            .filter(|(_, note)| matches!(note, Note::Denied(_)));
         assert!(notes.count() < 25);
         world.faults.denied_token = None;
         world.run_for(5.1);
@@ -93,7 +107,9 @@ fn many_denied_items_take_turns_and_recover_together() {
     let mut world = World::new();
     world.faults.denied_token = Some("old");
     for number in 0..40 {
-        world.register(&format!(r#"{{"Name":"web-{number}","Token":"old"}}"#)).unwrap();
+        world
+            .register(&format!(r#"{{"Name":"web-{number}","Token":"old"}}"#))
+            .unwrap();
     }
     world.run_for(600.0);
     let mut last_tried = std::collections::BTreeSet::new();

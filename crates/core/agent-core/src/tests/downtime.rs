@@ -15,7 +15,10 @@ const REQUESTED: &str = r#"{"Name":"web","Checks":[
 const DAY_S: u64 = 86_400;
 
 fn heartbeat(unix_s: u64, uptime_s: u64) -> Heartbeat {
-    Heartbeat { unix_time: Duration::from_secs(unix_s), uptime: Duration::from_secs(uptime_s) }
+    Heartbeat {
+        unix_time: Duration::from_secs(unix_s),
+        uptime: Duration::from_secs(uptime_s),
+    }
 }
 
 /// An agent whose checks all pass.
@@ -31,7 +34,10 @@ fn healthy() -> World {
 
 /// Starts the agent again, and lets it write to the catalog. No probe has run yet.
 fn start_after(world: &mut World, downtime: Downtime) {
-    let settings = Settings { declared: declared(&[DECLARED], &[]), ..settings(9) };
+    let settings = Settings {
+        declared: declared(&[DECLARED], &[]),
+        ..settings(9)
+    };
     world.core = AgentCore::after_downtime(settings, &world.file, downtime).unwrap();
     world.now = Duration::ZERO;
     world.agenda.clear();
@@ -44,7 +50,8 @@ fn start_after(world: &mut World, downtime: Downtime) {
 /// The checks that pass in the catalog.
 fn passing(world: &World) -> Vec<&str> {
     let ids = world.checks.keys().map(String::as_str);
-    ids.filter(|id| world.catalog_status(id) == "passing").collect()
+    ids.filter(|id| world.catalog_status(id) == "passing")
+        .collect()
 }
 
 #[test]
@@ -104,7 +111,10 @@ fn no_heartbeat_vouches_for_a_file_that_still_has_old_results() {
     start_after(&mut world, Downtime::Brief);
     assert!(world.core.may_write_heartbeat());
 
-    let settings = Settings { declared: declared(&[DECLARED], &[]), ..settings(9) };
+    let settings = Settings {
+        declared: declared(&[DECLARED], &[]),
+        ..settings(9)
+    };
     let core = AgentCore::after_downtime(settings, &world.file, Downtime::Reboot).unwrap();
     assert!(!core.may_write_heartbeat());
 

@@ -6,12 +6,17 @@ use super::*;
 use crate::FlapSettings;
 
 fn damping() -> Settings {
-    Settings { flap: Some(FlapSettings::DEFAULT), ..settings(7) }
+    Settings {
+        flap: Some(FlapSettings::DEFAULT),
+        ..settings(7)
+    }
 }
 
 fn flapping(settings: Settings) -> World {
     let mut world = World::with(settings, Vec::new());
-    world.register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#).unwrap();
+    world
+        .register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#)
+        .unwrap();
     for status in ["passing", "critical", "passing", "critical"] {
         world.ttl("t", status, status).unwrap();
         world.run_for(2.0);
@@ -25,7 +30,10 @@ fn without_flap_damping_changes_are_counted_and_no_check_is_held() {
     world.ttl("t", "passing", "well").unwrap();
     let runs = world.runs("t");
     // The first result is not a transition.
-    assert_eq!((runs.results, runs.transitions, runs.damped_for), (5, 4, GoDuration::ZERO));
+    assert_eq!(
+        (runs.results, runs.transitions, runs.damped_for),
+        (5, 4, GoDuration::ZERO)
+    );
     assert_eq!(world.catalog_status("t"), "passing");
 }
 
@@ -35,10 +43,20 @@ fn a_flapping_check_is_held_at_its_worse_status() {
     world.ttl("t", "passing", "well").unwrap();
     assert_eq!(world.status("t"), ("critical".into(), "well".into()));
     assert_eq!(world.catalog_status("t"), "critical");
-    assert_eq!(world.core.state.checks.by_id().get("t").unwrap().judged, CheckStatus::Passing);
+    assert_eq!(
+        world.core.state.checks.by_id().get("t").unwrap().judged,
+        CheckStatus::Passing
+    );
     let damped_for = world.runs("t").damped_for.to_std();
-    assert!(damped_for > secs(60.0) && damped_for < secs(180.0), "{damped_for:?}");
-    let held = world.notes.iter().filter(|(_, note)| matches!(note, Note::Held { .. })).count();
+    assert!(
+        damped_for > secs(60.0) && damped_for < secs(180.0),
+        "{damped_for:?}"
+    );
+    let held = world
+        .notes
+        .iter()
+        .filter(|(_, note)| matches!(note, Note::Held { .. }))
+        .count();
     assert_eq!(held, 1);
     // Once it has been stable for that long, it is released, also in the catalog.
     world.run_to(world.now + damped_for - secs(0.5));
@@ -46,7 +64,12 @@ fn a_flapping_check_is_held_at_its_worse_status() {
     world.run_for(1.0);
     assert_eq!(world.catalog_status("t"), "passing");
     assert_eq!(world.runs("t").damped_for, GoDuration::ZERO);
-    assert!(world.notes.iter().any(|(_, note)| matches!(note, Note::Released { .. })));
+    assert!(
+        world
+            .notes
+            .iter()
+            .any(|(_, note)| matches!(note, Note::Released { .. }))
+    );
 }
 
 #[test]
@@ -57,7 +80,10 @@ fn a_held_check_that_changes_again_is_held_longer_up_to_the_ceiling() {
         world.ttl("t", "critical", "").unwrap();
     }
     let damped_for = world.runs("t").damped_for.to_std();
-    assert!((secs(179.0)..=secs(180.0)).contains(&damped_for), "{damped_for:?}");
+    assert!(
+        (secs(179.0)..=secs(180.0)).contains(&damped_for),
+        "{damped_for:?}"
+    );
     world.ttl("t", "passing", "").unwrap();
     world.run_for(179.0);
     assert_eq!(world.catalog_status("t"), "critical");

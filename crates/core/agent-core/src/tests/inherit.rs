@@ -11,7 +11,11 @@ const OTHER: &str = r#"{"Name":"other","Check":{"CheckID":"ttl","TTL":"1h"}}"#;
 
 fn settings_with_files() -> Settings {
     let declared = declared(&[WEB, OTHER], &[]);
-    Settings { declared, scripts: crate::Scripts::Enabled, ..settings(3) }
+    Settings {
+        declared,
+        scripts: crate::Scripts::Enabled,
+        ..settings(3)
+    }
 }
 
 /// A catalog in which all checks pass, and a new agent that has not read it yet.
@@ -34,7 +38,9 @@ fn crash(world: &mut World) {
 
 fn failing(world: &World) -> Vec<String> {
     let rows = world.snapshot().checks.into_iter();
-    rows.filter(|row| row.status != CheckStatus::Passing).map(|row| row.id.to_string()).collect()
+    rows.filter(|row| row.status != CheckStatus::Passing)
+        .map(|row| row.id.to_string())
+        .collect()
 }
 
 fn assert_passes_for(world: &mut World, span_ms: u32) {
@@ -48,7 +54,10 @@ fn assert_passes_for(world: &mut World, span_ms: u32) {
 fn checks_begin_with_their_status_in_the_catalog() {
     let mut world = replaced();
     assert_passes_for(&mut world, 10_000);
-    assert_eq!(world.status("ttl"), ("passing".to_owned(), "fine".to_owned()));
+    assert_eq!(
+        world.status("ttl"),
+        ("passing".to_owned(), "fine".to_owned())
+    );
 }
 
 #[test]

@@ -8,13 +8,27 @@ use super::*;
 use crate::RestoreError;
 
 fn again(world: &World, wall_ms: u64) -> World {
-    let settings = Settings { wall_ms_at_zero: wall_ms, ..settings(9) };
+    let settings = Settings {
+        wall_ms_at_zero: wall_ms,
+        ..settings(9)
+    };
     World::with(settings, world.file.clone())
 }
 
 fn published(world: &World) -> (Vec<AgentService>, Vec<HealthCheck>) {
-    let services = world.services.values().map(|row| row.as_ref().clone()).collect();
-    (services, world.checks.values().map(|row| row.as_ref().clone()).collect())
+    let services = world
+        .services
+        .values()
+        .map(|row| row.as_ref().clone())
+        .collect();
+    (
+        services,
+        world
+            .checks
+            .values()
+            .map(|row| row.as_ref().clone())
+            .collect(),
+    )
 }
 
 #[test]
@@ -27,7 +41,9 @@ fn registrations_and_states_survive_a_restart() {
     ).unwrap();
     world.register(r#"{"Name":"gone"}"#).unwrap();
     world.deregister("gone").unwrap();
-    world.register_check(r#"{"ID":"n","Name":"n","TTL":"1h"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"n","Name":"n","TTL":"1h"}"#)
+        .unwrap();
     world.ttl("t", "warning", "so so").unwrap();
     world.ttl("n", "passing", "fine").unwrap();
     world.maintain(Some("web1"), true, "work");
@@ -61,7 +77,12 @@ fn the_deepest_accepted_registration_survives_a_restart() {
     let accepted = |depth: &usize| decode(body(*depth).as_bytes(), Unknown::Refuse).ok();
     let deepest: ServiceDefinition = (1..=DEPTH_MAX).rev().find_map(|n| accepted(&n)).unwrap();
     let definition = Box::new(deepest);
-    world.request(Request::RegisterService { definition, replace_existing_checks: false }).unwrap();
+    world
+        .request(Request::RegisterService {
+            definition,
+            replace_existing_checks: false,
+        })
+        .unwrap();
     world.register(r#"{"Name":"next"}"#).unwrap();
     world.run_for(5.0);
     assert_eq!(published(&again(&world, 5_000)), published(&world));
@@ -70,7 +91,9 @@ fn the_deepest_accepted_registration_survives_a_restart() {
 #[test]
 fn a_ttl_can_expire_while_the_agent_is_down() {
     let mut world = World::new();
-    world.register_check(r#"{"ID":"t","Name":"n","TTL":"60s"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"t","Name":"n","TTL":"60s"}"#)
+        .unwrap();
     world.ttl("t", "passing", "").unwrap();
     world.run_for(10.0);
     let mut back = again(&world, 3_600_000);
@@ -104,14 +127,23 @@ fn a_torn_last_line_is_ignored_and_other_damage_is_an_error() {
     assert_eq!(back.services.len(), 2);
     // The next save replaces the file, so that the torn line does not remain.
     back.register(r#"{"Name":"d"}"#).unwrap();
-    assert_eq!(World::with(settings(1), back.file.clone()).services.len(), 3);
+    assert_eq!(
+        World::with(settings(1), back.file.clone()).services.len(),
+        3
+    );
     let mut damaged = whole.clone();
     let second = whole.iter().position(|byte| *byte == b'\n').unwrap() + 1;
     damaged[second] = b'#';
     let error = AgentCore::new(settings(1), &damaged).unwrap_err();
-    assert!(matches!(error, RestoreError::Line { line: 2, .. }), "{error}");
+    assert!(
+        matches!(error, RestoreError::Line { line: 2, .. }),
+        "{error}"
+    );
     let newer = b"{\"Registrations\":3}\n";
-    assert_eq!(AgentCore::new(settings(1), newer).unwrap_err(), RestoreError::Format(3));
+    assert_eq!(
+        AgentCore::new(settings(1), newer).unwrap_err(),
+        RestoreError::Format(3)
+    );
 }
 
 #[test]
@@ -140,7 +172,9 @@ fn only_damage_to_the_last_save_is_ignored() {
 #[test]
 fn a_check_does_not_inherit_the_state_of_an_interrupted_removal() {
     let mut world = World::new();
-    world.register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#).unwrap();
+    world
+        .register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#)
+        .unwrap();
     world.ttl("t", "passing", "well").unwrap();
     world.run_for(5.0);
     world.deregister("s").unwrap();
@@ -149,7 +183,8 @@ fn a_check_does_not_inherit_the_state_of_an_interrupted_removal() {
     world.file.truncate(cut);
     let mut back = again(&world, 5_000);
     assert!(back.services.is_empty() && back.checks.is_empty());
-    back.register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#).unwrap();
+    back.register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#)
+        .unwrap();
     assert_eq!(back.status("t"), ("critical".into(), String::new()));
 }
 
@@ -159,12 +194,17 @@ fn a_file_that_has_grown_is_rewritten() {
     let mut world = World::new();
     let padding = "x".repeat(400);
     for at in 0..20_000 {
-        let body =
-            format!(r#"{{"Name":"s","Port":{},"Meta":{{"k":"{padding}"}}}}"#, at % 60_000 + 1);
+        let body = format!(
+            r#"{{"Name":"s","Port":{},"Meta":{{"k":"{padding}"}}}}"#,
+            at % 60_000 + 1
+        );
         world.register(&body).unwrap();
     }
     assert!(world.file.len() < 1_100_000, "{}", world.file.len());
-    assert_eq!(World::with(settings(1), world.file.clone()).services["s"].port, 20_000);
+    assert_eq!(
+        World::with(settings(1), world.file.clone()).services["s"].port,
+        20_000
+    );
 }
 
 /// A service of about 16 kB, with a check of the same size.
@@ -203,11 +243,15 @@ fn a_file_stays_small_while_registrations_come_and_go() {
 #[test]
 fn unsaved_changes_can_be_saved_at_shutdown() {
     let mut world = World::new();
-    world.register_check(r#"{"ID":"t","Name":"n","TTL":"1h"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"t","Name":"n","TTL":"1h"}"#)
+        .unwrap();
     world.run_for(5.0);
     assert_eq!(crate::journal::unsaved(&world.core.state), None);
     world.ttl("t", "passing", "fine").unwrap();
-    let Some(Save::Replace(bytes)) = world.core.stop(None) else { panic!("nothing to save") };
+    let Some(Save::Replace(bytes)) = world.core.stop(None) else {
+        panic!("nothing to save")
+    };
     let back = World::with(settings(1), bytes);
     assert_eq!(back.status("t"), ("passing".into(), "fine".into()));
 }
@@ -218,28 +262,57 @@ fn a_stop_saves_only_what_the_save_under_way_has_not_written() {
         let mut core = AgentCore::new(settings(1), b"").unwrap();
         for (number, id) in (1..).zip(ids) {
             let definition = Box::new(parse(&format!(r#"{{"Name":"{id}"}}"#)));
-            let request = Request::RegisterService { definition, replace_existing_checks: false };
-            core.step(Duration::ZERO, Input::Request(RequestId(number), Box::new(request)));
+            let request = Request::RegisterService {
+                definition,
+                replace_existing_checks: false,
+            };
+            core.step(
+                Duration::ZERO,
+                Input::Request(RequestId(number), Box::new(request)),
+            );
         }
-        let Save::Replace(bytes) = core.stop(Some(saved))? else { panic!("a part of the file") };
-        Some(World::with(settings(2), bytes).services.into_keys().collect::<Vec<_>>().concat())
+        let Save::Replace(bytes) = core.stop(Some(saved))? else {
+            panic!("a part of the file")
+        };
+        Some(
+            World::with(settings(2), bytes)
+                .services
+                .into_keys()
+                .collect::<Vec<_>>()
+                .concat(),
+        )
     };
     assert_eq!(ids(Ok(()), &["a"]), None);
-    assert_eq!(ids(Err("no space".to_owned()), &["a"]).as_deref(), Some("a"));
+    assert_eq!(
+        ids(Err("no space".to_owned()), &["a"]).as_deref(),
+        Some("a")
+    );
     assert_eq!(ids(Ok(()), &["a", "b"]).as_deref(), Some("ab"));
 }
 
 #[test]
 fn a_stop_saves_states_whose_save_has_failed() {
     let mut world = World::new();
-    world.register_check(r#"{"ID":"t","Name":"n","TTL":"1h"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"t","Name":"n","TTL":"1h"}"#)
+        .unwrap();
     world.run_for(5.0);
     world.ttl("t", "passing", "fine").unwrap();
     let effects = world.core.step(world.now + secs(1.0), Input::Tick);
-    assert!(effects.iter().any(|effect| matches!(effect, Effect::Persist(_))), "{effects:?}");
+    assert!(
+        effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Persist(_))),
+        "{effects:?}"
+    );
     let last = world.core.stop(Some(Err("no space".to_owned())));
-    let Some(Save::Replace(bytes)) = last else { panic!("the state is lost") };
-    assert_eq!(World::with(settings(1), bytes).status("t"), ("passing".into(), "fine".into()));
+    let Some(Save::Replace(bytes)) = last else {
+        panic!("the state is lost")
+    };
+    assert_eq!(
+        World::with(settings(1), bytes).status("t"),
+        ("passing".into(), "fine".into())
+    );
 }
 
 proptest! {

@@ -104,7 +104,10 @@ fn node() -> NodeRow {
 }
 
 fn settings(seed: u8) -> Settings {
-    Settings { persist: true, ..Settings::for_node(node(), [seed; 32]) }
+    Settings {
+        persist: true,
+        ..Settings::for_node(node(), [seed; 32])
+    }
 }
 
 /// Uses `from_slice`, whose decoders the crates below have already compiled.
@@ -113,7 +116,10 @@ fn parse<T: DeserializeOwned>(json: &str) -> T {
 }
 
 fn declared_service(body: &str) -> DeclaredService {
-    DeclaredService { definition: parse(body), source: String::new() }
+    DeclaredService {
+        definition: parse(body),
+        source: String::new(),
+    }
 }
 
 fn declared(services: &[&str], checks: &[&str]) -> Declarations {
@@ -140,7 +146,10 @@ impl World {
             counts: (0, 0),
             cluster: Cluster::Accepts,
             faults: Faults::default(),
-            target: ProbedHost { listens: Vec::new(), fails_in: Duration::from_millis(1) },
+            target: ProbedHost {
+                listens: Vec::new(),
+                fails_in: Duration::from_millis(1),
+            },
             probes: Vec::new(),
             file,
             answers: BTreeMap::new(),
@@ -159,7 +168,9 @@ impl World {
             let planned = self.agenda.first_key_value().map(|((at, _), _)| *at);
             let deadline = self.core.next_deadline().map(|at| at.max(self.now));
             let next = planned.into_iter().chain(deadline).min();
-            let Some(next) = next.filter(|next| *next <= until) else { break };
+            let Some(next) = next.filter(|next| *next <= until) else {
+                break;
+            };
             self.now = next;
             let input = match planned {
                 Some(at) if at == next => self.agenda.pop_first().unwrap().1,
@@ -215,7 +226,10 @@ impl World {
                     self.later(WRITE_DURATION, Input::Persisted(Ok(())));
                 }
                 Effect::Reply(request, result) => {
-                    assert!(self.answers.insert(request.0, result).is_none(), "answered twice");
+                    assert!(
+                        self.answers.insert(request.0, result).is_none(),
+                        "answered twice"
+                    );
                 }
                 Effect::Note(note) => self.notes.push((self.now, note)),
             }
@@ -233,7 +247,9 @@ impl World {
     }
 
     fn has_refused_service(&self, command: &Command) -> bool {
-        let Command::Catalog(CatalogCommand::Batch(all)) = command else { return false };
+        let Command::Catalog(CatalogCommand::Batch(all)) = command else {
+            return false;
+        };
         all.iter().any(|command| match command {
             CatalogCommand::Register(register) => {
                 let id = register.service.as_ref().map(|service| service.id.as_str());
@@ -247,13 +263,15 @@ impl World {
         for change in changes {
             match change {
                 Change::Service(id, Some(row)) => {
-                    self.services.insert(id.to_string(), agent_service(&row, "dc1").into());
+                    self.services
+                        .insert(id.to_string(), agent_service(&row, "dc1").into());
                 }
                 Change::Service(id, None) => {
                     self.services.remove(id.as_str());
                 }
                 Change::Check(id, Some(row)) => {
-                    self.checks.insert(id.to_string(), Arc::new(row.as_ref().into()));
+                    self.checks
+                        .insert(id.to_string(), Arc::new(row.as_ref().into()));
                 }
                 Change::Check(id, None) => {
                     self.checks.remove(id.as_str());
@@ -263,10 +281,18 @@ impl World {
     }
 
     fn probe(&mut self, request: ProbeRequest) {
-        let up = self.target.listens.iter().any(|when| when.contains(&self.now));
+        let up = self
+            .target
+            .listens
+            .iter()
+            .any(|when| when.contains(&self.now));
         let (status, output, takes) = match up {
             true => (CheckStatus::Passing, "Success", PROBE_DURATION),
-            false => (CheckStatus::Critical, "connection refused", self.target.fails_in),
+            false => (
+                CheckStatus::Critical,
+                "connection refused",
+                self.target.fails_in,
+            ),
         };
         self.probes.push((self.now, request.clone()));
         let result = ProbeResult {
@@ -288,23 +314,41 @@ impl World {
         let found = match self.cluster {
             Cluster::Refuses => Err("no leader".to_owned()),
             _ => Ok(FollowedNode {
-                at: SeenIndexes { node: Index(self.store.at().0), checks: Index(1) },
-                services: catalog.services_on(&follow.node).map(|row| row.id.clone()).collect(),
+                at: SeenIndexes {
+                    node: Index(self.store.at().0),
+                    checks: Index(1),
+                },
+                services: catalog
+                    .services_on(&follow.node)
+                    .map(|row| row.id.clone())
+                    .collect(),
                 checks: catalog.checks_on(&follow.node).cloned().collect(),
             }),
         };
         let (check, generation) = (follow.check, follow.generation);
-        let wait = if follow.after == SeenIndexes::default() { 0.001 } else { 1.0 };
+        let wait = if follow.after == SeenIndexes::default() {
+            0.001
+        } else {
+            1.0
+        };
         self.later(
             secs(wait),
-            Input::Followed(Box::new(FollowResult { check, generation, found })),
+            Input::Followed(Box::new(FollowResult {
+                check,
+                generation,
+                found,
+            })),
         );
     }
 
     /// Writes to the catalog.
     fn apply(&mut self, command: Command) {
         let at = LogIndex(self.store.at().0 + 1);
-        self.store.apply(&Entry { at, stamp: Stamp::default(), command });
+        self.store.apply(&Entry {
+            at,
+            stamp: Stamp::default(),
+            command,
+        });
     }
 
     fn external_write(&mut self, command: CatalogCommand) {
@@ -325,15 +369,22 @@ impl World {
     }
 
     fn catalog_service(&self, id: &str) -> Option<Arc<ServiceRow>> {
-        self.view().catalog().service(&"node1".into(), &id.into()).cloned()
+        self.view()
+            .catalog()
+            .service(&"node1".into(), &id.into())
+            .cloned()
     }
 
     fn catalog_check(&self, id: &str) -> Option<Arc<CheckRow>> {
-        self.view().catalog().check(&"node1".into(), &id.into()).cloned()
+        self.view()
+            .catalog()
+            .check(&"node1".into(), &id.into())
+            .cloned()
     }
 
     fn catalog_status(&self, id: &str) -> String {
-        self.catalog_check(id).map_or("gone".into(), |row| row.status.as_str().to_owned())
+        self.catalog_check(id)
+            .map_or("gone".into(), |row| row.status.as_str().to_owned())
     }
 
     /// Sends a request, and waits for the reply.
@@ -358,7 +409,10 @@ impl World {
     fn register_replacing(&mut self, body: &str, replace: bool) -> Result<(), RequestError> {
         let definition: ServiceDefinition = parse(body);
         let definition = Box::new(definition);
-        self.request(Request::RegisterService { definition, replace_existing_checks: replace })
+        self.request(Request::RegisterService {
+            definition,
+            replace_existing_checks: replace,
+        })
     }
 
     fn register_check(&mut self, body: &str) -> Result<(), RequestError> {
@@ -376,7 +430,10 @@ impl World {
         if let Some(Save::Replace(bytes)) = crate::journal::unsaved(&self.core.state) {
             self.file = bytes;
         }
-        let settings = Settings { declared: declared(services, checks), ..settings(9) };
+        let settings = Settings {
+            declared: declared(services, checks),
+            ..settings(9)
+        };
         self.core = AgentCore::new(settings, &self.file).unwrap();
         self.now = Duration::ZERO;
         self.agenda.clear();
@@ -392,8 +449,13 @@ impl World {
 
     /// The longest delay of the last probes.
     fn latest(&self) -> Duration {
-        let last =
-            self.core.state.checks.by_id().values().filter_map(|check| check.history.last.as_ref());
+        let last = self
+            .core
+            .state
+            .checks
+            .by_id()
+            .values()
+            .filter_map(|check| check.history.last.as_ref());
         last.map(|last| last.late).max().unwrap_or_default()
     }
 
@@ -403,13 +465,22 @@ impl World {
 
     fn ttl(&mut self, id: &str, status: &str, output: &str) -> Result<(), RequestError> {
         let (status, output) = (status.into(), output.to_owned());
-        self.request(Request::UpdateTtl(TtlUpdate { check: id.into(), status, output }))
+        self.request(Request::UpdateTtl(TtlUpdate {
+            check: id.into(),
+            status,
+            output,
+        }))
     }
 
     fn maintain(&mut self, service: Option<&str>, enable: bool, reason: &str) {
         let (service, reason) = (service.map(Into::into), reason.to_owned());
-        self.request(Request::Maintain { service, enable, reason, token: Default::default() })
-            .unwrap();
+        self.request(Request::Maintain {
+            service,
+            enable,
+            reason,
+            token: Default::default(),
+        })
+        .unwrap();
     }
 
     fn status(&self, id: &str) -> (String, String) {
@@ -419,6 +490,9 @@ impl World {
 
     fn removed_at(&self) -> Option<Duration> {
         let is_removal = |note: &Note| matches!(note, Note::ServiceRemoved { .. });
-        self.notes.iter().find(|(_, note)| is_removal(note)).map(|(at, _)| *at)
+        self.notes
+            .iter()
+            .find(|(_, note)| is_removal(note))
+            .map(|(at, _)| *at)
     }
 }

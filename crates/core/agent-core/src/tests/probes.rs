@@ -13,7 +13,10 @@ fn with_probes(settings: Settings, count: u32, fails_in: f64) -> World {
         let body = format!(r#"{{"ID":"c{at}","Name":"n","TCP":"127.0.0.1:1","Interval":"10s"}}"#);
         let check = Box::new(parse(&body));
         let request = RequestId(1000 + u64::from(at));
-        world.step(Input::Request(request, Box::new(Request::RegisterCheck(check))));
+        world.step(Input::Request(
+            request,
+            Box::new(Request::RegisterCheck(check)),
+        ));
     }
     world
 }
@@ -21,20 +24,38 @@ fn with_probes(settings: Settings, count: u32, fails_in: f64) -> World {
 fn most_at_once(world: &World, takes: f64) -> usize {
     let starts: Vec<Duration> = world.probes.iter().map(|(at, _)| *at).collect();
     let running = |at: Duration| {
-        starts.iter().filter(|from| (**from..**from + secs(takes)).contains(&at)).count()
+        starts
+            .iter()
+            .filter(|from| (**from..**from + secs(takes)).contains(&at))
+            .count()
     };
     starts.iter().map(|at| running(*at)).max().unwrap()
 }
 
 #[test]
 fn the_number_of_running_probes_is_limited_and_each_one_runs() {
-    let probes_max = ProbesMax { quick: 3, slow: 2, programs: 1 };
-    let mut world = with_probes(Settings { probes_max, ..settings(7) }, 40, 0.5);
+    let probes_max = ProbesMax {
+        quick: 3,
+        slow: 2,
+        programs: 1,
+    };
+    let mut world = with_probes(
+        Settings {
+            probes_max,
+            ..settings(7)
+        },
+        40,
+        0.5,
+    );
     world.run_for(60.0);
     assert_eq!(most_at_once(&world, 0.5), 3);
     for at in 0..40 {
         let id = format!("c{at}");
-        let runs = world.probes.iter().filter(|(_, probe)| probe.check.as_str() == id).count();
+        let runs = world
+            .probes
+            .iter()
+            .filter(|(_, probe)| probe.check.as_str() == id)
+            .count();
         assert!((5..=7).contains(&runs), "{id} ran {runs} times");
     }
     assert!(world.latest() > secs(0.1), "waiting probes start late");
@@ -53,12 +74,19 @@ fn exposed_checks_use_a_listener_of_the_proxy() {
         )
         .unwrap();
     let ports = |world: &World| {
-        let in_catalog =
-            |id| world.catalog_check(id).map_or(-1, |row| HealthCheck::from(&*row).exposed_port);
+        let in_catalog = |id| {
+            world
+                .catalog_check(id)
+                .map_or(-1, |row| HealthCheck::from(&*row).exposed_port)
+        };
         ["h", "g", "t", "late"].map(in_catalog)
     };
     let last = |world: &World, id: &str| {
-        let of = world.probes.iter().rev().find(|(_, probe)| probe.check.as_str() == id);
+        let of = world
+            .probes
+            .iter()
+            .rev()
+            .find(|(_, probe)| probe.check.as_str() == id);
         match of.unwrap().1.spec.as_ref() {
             crate::ProbeSpec::Http(http) => http.url.clone(),
             crate::ProbeSpec::Grpc(grpc) => format!("{} {}", grpc.address, grpc.service),
@@ -105,34 +133,70 @@ fn below_the_limits_probes_start_on_time_and_do_not_drift() {
 
 #[test]
 fn hanging_probes_delay_only_slow_probes() {
-    let probes_max = ProbesMax { quick: 4, slow: 1, programs: 1 };
-    let mut world = with_probes(Settings { probes_max, ..settings(7) }, 8, 9.0);
+    let probes_max = ProbesMax {
+        quick: 4,
+        slow: 1,
+        programs: 1,
+    };
+    let mut world = with_probes(
+        Settings {
+            probes_max,
+            ..settings(7)
+        },
+        8,
+        9.0,
+    );
     world.run_for(200.0);
     // All of them hang, one at a time, and do not count towards the limit of quick probes.
-    world.register_check(r#"{"ID":"quick","Name":"n","TTL":"1h"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"quick","Name":"n","TTL":"1h"}"#)
+        .unwrap();
     world.target.fails_in = secs(0.001);
-    world.register_check(r#"{"ID":"q","Name":"n","TCP":"127.0.0.1:2","Interval":"10s"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"q","Name":"n","TCP":"127.0.0.1:2","Interval":"10s"}"#)
+        .unwrap();
     let from = world.probes.len();
     world.target.listens = vec![secs(0.0)..secs(10_000.0)];
     world.run_for(100.0);
-    let of_quick: Vec<_> =
-        world.probes[from..].iter().filter(|(_, probe)| probe.check.as_str() == "q").collect();
+    let of_quick: Vec<_> = world.probes[from..]
+        .iter()
+        .filter(|(_, probe)| probe.check.as_str() == "q")
+        .collect();
     assert!((10..=11).contains(&of_quick.len()), "{}", of_quick.len());
     assert_eq!(world.runs("q").last.unwrap().late, GoDuration::ZERO);
 }
 
 #[test]
 fn a_probe_of_a_removed_check_counts_until_it_ends() {
-    let probes_max = ProbesMax { quick: 1, slow: 1, programs: 1 };
-    let mut world = with_probes(Settings { probes_max, ..settings(7) }, 2, 0.5);
+    let probes_max = ProbesMax {
+        quick: 1,
+        slow: 1,
+        programs: 1,
+    };
+    let mut world = with_probes(
+        Settings {
+            probes_max,
+            ..settings(7)
+        },
+        2,
+        0.5,
+    );
     while world.probes.is_empty() {
         world.run_for(0.01);
     }
     let first = world.probes[0].1.check.clone();
-    world.request(Request::DeregisterCheck(first.clone())).unwrap();
+    world
+        .request(Request::DeregisterCheck(first.clone()))
+        .unwrap();
     world.run_for(30.0);
     assert_eq!(most_at_once(&world, 0.5), 1);
-    assert!(world.probes.iter().skip(1).all(|(_, probe)| probe.check != first));
+    assert!(
+        world
+            .probes
+            .iter()
+            .skip(1)
+            .all(|(_, probe)| probe.check != first)
+    );
 }
 
 #[test]
@@ -142,11 +206,16 @@ fn diagnostics_report_runs_timers_and_counters() {
     let body = r#"{"Name":"s","Check":{"TCP":"127.0.0.1:1","Interval":"10s","Timeout":"3s",
         "FailuresBeforeCritical":3,"DeregisterCriticalServiceAfter":"1h"}}"#;
     world.register(body).unwrap();
-    world.register_check(r#"{"ID":"other","Name":"n","TTL":"60s"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"other","Name":"n","TTL":"60s"}"#)
+        .unwrap();
     let fresh = world.runs("service:s");
     assert_eq!((fresh.results, fresh.last, fresh.transitions), (0, None, 0));
     assert!((GoDuration(1)..GoDuration::from_secs(10)).contains(&fresh.next_due_in));
-    assert_eq!(world.runs("other").expires_in.to_std(), secs(60.0) - WRITE_DURATION);
+    assert_eq!(
+        world.runs("other").expires_in.to_std(),
+        secs(60.0) - WRITE_DURATION
+    );
     while world.probes.is_empty() {
         world.run_for(0.1);
     }
@@ -156,17 +225,32 @@ fn diagnostics_report_runs_timers_and_counters() {
     world.run_to(first + secs(45.0));
     let runs = world.runs("service:s");
     let last = runs.last.unwrap();
-    assert_eq!((last.found.as_str(), last.took.to_std()), ("critical", Duration::from_millis(1)));
-    assert_eq!(world.status("service:s").0, "passing", "two failures of three");
+    assert_eq!(
+        (last.found.as_str(), last.took.to_std()),
+        ("critical", Duration::from_millis(1))
+    );
+    assert_eq!(
+        world.status("service:s").0,
+        "passing",
+        "two failures of three"
+    );
     assert_eq!((runs.failures_in_a_row, runs.successes_in_a_row), (2, 0));
     assert_eq!(runs.removal_in, GoDuration::ZERO);
     assert_eq!(last.ago.to_std() + runs.next_due_in.to_std(), secs(10.0));
     world.run_to(first + secs(55.0));
     let runs = world.runs("service:s");
-    assert_eq!((world.status("service:s").0.as_str(), runs.transitions), ("critical", 1));
+    assert_eq!(
+        (world.status("service:s").0.as_str(), runs.transitions),
+        ("critical", 1)
+    );
     assert!(runs.removal_in.to_std() > secs(3590.0) && !runs.untold);
     // The diagnostics of a service include the checks of the node.
-    world.register(r#"{"Name":"t","Check":{"TTL":"1h"}}"#).unwrap();
+    world
+        .register(r#"{"Name":"t","Check":{"TTL":"1h"}}"#)
+        .unwrap();
     let of_s = world.core.runs(world.now, &"s".into());
-    assert_eq!(of_s.keys().map(CheckId::as_str).collect::<Vec<_>>(), ["other", "service:s"]);
+    assert_eq!(
+        of_s.keys().map(CheckId::as_str).collect::<Vec<_>>(),
+        ["other", "service:s"]
+    );
 }

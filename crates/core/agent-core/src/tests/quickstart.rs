@@ -12,7 +12,10 @@ const CHECK: &str = "service:my-service";
 /// The program registers at `at`. Its server listens during these spans.
 fn world(at: f64, listens: &[(f64, f64)], fails_in: f64) -> World {
     let mut world = World::new();
-    world.target.listens = listens.iter().map(|(from, to)| secs(*from)..secs(*to)).collect();
+    world.target.listens = listens
+        .iter()
+        .map(|(from, to)| secs(*from)..secs(*to))
+        .collect();
     world.target.fails_in = secs(fails_in);
     world.run_to(secs(at));
     world.register(PROGRAM).unwrap();
@@ -27,14 +30,21 @@ fn when(world: &mut World, status: &str, until: f64) -> f64 {
         }
         world.run_for(0.01);
     }
-    panic!("not {status} until {until}: {}", world.catalog_status(CHECK));
+    panic!(
+        "not {status} until {until}: {}",
+        world.catalog_status(CHECK)
+    );
 }
 
 #[test]
 fn it_is_a_tcp_check_of_the_service_address() {
     let mut world = world(1.0, &[], 0.001);
     let check = world.checks[CHECK].clone();
-    let published = (check.kind.as_str(), check.interval.as_str(), check.timeout.as_str());
+    let published = (
+        check.kind.as_str(),
+        check.interval.as_str(),
+        check.timeout.as_str(),
+    );
     assert_eq!(published, ("tcp", "10s", "2s"));
     let target = |world: &World| match world.probes.last().unwrap().1.spec.as_ref() {
         crate::ProbeSpec::Tcp(tcp) => tcp.address.clone(),
@@ -55,7 +65,10 @@ fn it_passes_within_a_second_after_its_server_listens() {
     for opens in [0.0, 1.1, 1.9, 5.0, 9.4] {
         let mut world = world(1.0, &[(opens, 1000.0)], 0.001);
         let passes = when(&mut world, "passing", 20.0);
-        assert!(passes <= f64::max(opens, 1.0) + 1.0, "opens {opens}, passes {passes}");
+        assert!(
+            passes <= f64::max(opens, 1.0) + 1.0,
+            "opens {opens}, passes {passes}"
+        );
     }
 }
 
@@ -67,7 +80,10 @@ fn a_killed_server_turns_critical_and_is_then_removed_on_time() {
             let mut world = world(1.0, &[(1.3, killed)], fails_in);
             world.run_to(secs(killed));
             let critical = when(&mut world, "critical", killed + 20.0);
-            assert!(critical <= killed + 12.02, "killed {killed}, critical {critical}");
+            assert!(
+                critical <= killed + 12.02,
+                "killed {killed}, critical {critical}"
+            );
             let gone = when(&mut world, "gone", critical + 20.0);
             assert!(gone >= critical + 9.9, "critical {critical}, gone {gone}");
             assert!(gone <= critical + 12.02, "critical {critical}, gone {gone}");
@@ -84,7 +100,10 @@ fn a_server_that_starts_eight_seconds_late_is_not_removed() {
         let passes = when(&mut world, "passing", 30.0);
         assert!(passes <= 9.0 + 1.0 + fails_in, "{passes}");
         world.run_to(secs(300.0));
-        assert_eq!((world.removed_at(), world.catalog_status(CHECK)), (None, "passing".into()));
+        assert_eq!(
+            (world.removed_at(), world.catalog_status(CHECK)),
+            (None, "passing".into())
+        );
     }
 }
 
@@ -95,7 +114,11 @@ fn a_server_that_never_starts_is_removed() {
     let removed = world.removed_at().unwrap().as_secs_f64();
     assert!((21.0..21.1).contains(&removed), "{removed}");
     // Frequent runs for one interval, then one run per interval.
-    let starts = world.probes.iter().filter(|(at, _)| *at < secs(11.0)).count();
+    let starts = world
+        .probes
+        .iter()
+        .filter(|(at, _)| *at < secs(11.0))
+        .count();
     assert!((38..=41).contains(&starts), "{starts}");
     assert_eq!(world.probes.len() - starts, 2);
 }
@@ -103,14 +126,23 @@ fn a_server_that_never_starts_is_removed() {
 #[test]
 fn a_configured_minimum_delays_only_a_shorter_removal() {
     for (minimum, expected) in [(5.0, 20.0), (60.0, 70.0)] {
-        let check_delays = CheckDelays { removal: secs(minimum), ..CheckDelays::default() };
-        let settings = Settings { check_delays, ..settings(7) };
+        let check_delays = CheckDelays {
+            removal: secs(minimum),
+            ..CheckDelays::default()
+        };
+        let settings = Settings {
+            check_delays,
+            ..settings(7)
+        };
         let mut world = World::with(settings, Vec::new());
         (world.target.listens, world.target.fails_in) = (Vec::new(), secs(0.001));
         world.register(PROGRAM).unwrap();
         world.run_to(secs(100.0));
         let removed = world.removed_at().unwrap().as_secs_f64();
-        assert!((expected..expected + 0.1).contains(&removed), "{minimum}: {removed}");
+        assert!(
+            (expected..expected + 0.1).contains(&removed),
+            "{minimum}: {removed}"
+        );
     }
 }
 
@@ -119,7 +151,10 @@ fn a_server_that_listens_again_at_the_deadline_is_not_removed() {
     // Critical at 21 at the latest, so the removal is due at 31.
     let mut world = world(1.0, &[(1.0, 15.0), (30.9, 1000.0)], 0.001);
     world.run_to(secs(200.0));
-    assert_eq!((world.removed_at(), world.catalog_status(CHECK)), (None, "passing".into()));
+    assert_eq!(
+        (world.removed_at(), world.catalog_status(CHECK)),
+        (None, "passing".into())
+    );
 }
 
 #[test]
@@ -134,7 +169,10 @@ fn time_in_suspend_does_not_count() {
             world.step(Input::Suspended(secs(5.0)));
             world.run_for(60.0);
             let removed = world.removed_at().unwrap().as_secs_f64();
-            assert!((removed - critical - 15.0).abs() < 0.2, "{removed} {critical}");
+            assert!(
+                (removed - critical - 15.0).abs() < 0.2,
+                "{removed} {critical}"
+            );
         } else {
             world.now += secs(3600.0);
             world.step(Input::Tick);
@@ -165,7 +203,10 @@ fn registering_again_restarts_the_removal_timer() {
     world.run_to(secs(29.0));
     world.register(PROGRAM).unwrap();
     world.run_to(secs(40.0));
-    assert_eq!((world.removed_at(), world.catalog_status(CHECK)), (None, "passing".into()));
+    assert_eq!(
+        (world.removed_at(), world.catalog_status(CHECK)),
+        (None, "passing".into())
+    );
 }
 
 #[test]
@@ -204,7 +245,11 @@ fn without_a_port_it_is_refused_as_by_consul() {
         r#"{"Name":"x","Port":70000,"Check":{"Interval":"10s"}}"#,
         r#"{"Name":"x","Port":80,"Check":{"Timeout":"10s"}}"#,
     ] {
-        assert_eq!(world.register(body), Err(RequestError::Invalid(text.into())), "{body}");
+        assert_eq!(
+            world.register(body),
+            Err(RequestError::Invalid(text.into())),
+            "{body}"
+        );
     }
     assert!(world.services.is_empty());
 }

@@ -10,9 +10,19 @@ fn invalid(text: &str) -> Result<(), RequestError> {
 }
 
 fn failed(mistakes: &[&str]) -> Result<(), RequestError> {
-    let noun = if mistakes.len() == 1 { "error" } else { "errors" };
-    let list: String = mistakes.iter().map(|mistake| format!("\t* {mistake}\n")).collect();
-    invalid(&format!("Validation failed: {} {noun} occurred:\n{list}", mistakes.len()))
+    let noun = if mistakes.len() == 1 {
+        "error"
+    } else {
+        "errors"
+    };
+    let list: String = mistakes
+        .iter()
+        .map(|mistake| format!("\t* {mistake}\n"))
+        .collect();
+    invalid(&format!(
+        "Validation failed: {} {noun} occurred:\n{list}",
+        mistakes.len()
+    ))
 }
 
 fn refuses_services(cases: &[(&str, Result<(), RequestError>)]) {
@@ -33,14 +43,26 @@ fn invalid_services_are_refused_with_the_recorded_texts() {
     let weight = |why: &str| invalid(&format!("Invalid Weights: {why}"));
     refuses_services(&[
         (r#"{"ID":"x"}"#, invalid("Missing service name")),
-        (r#"{"Name":"x","Address":"0.0.0.0"}"#, invalid("Invalid service address")),
-        (r#"{"Name":"x","Address":"::"}"#, invalid("Invalid service address")),
-        (r#"{"Name":"x","Weights":{"Passing":-1}}"#, weight("Passing must be greater than 0")),
+        (
+            r#"{"Name":"x","Address":"0.0.0.0"}"#,
+            invalid("Invalid service address"),
+        ),
+        (
+            r#"{"Name":"x","Address":"::"}"#,
+            invalid("Invalid service address"),
+        ),
+        (
+            r#"{"Name":"x","Weights":{"Passing":-1}}"#,
+            weight("Passing must be greater than 0"),
+        ),
         (
             r#"{"Name":"x","Weights":{"Passing":65536,"Warning":1}}"#,
             weight("DNS Weight must be between 0 and 65535"),
         ),
-        (r#"{"Name":"x","Check":{"TTL":"10s","HTTP":"http://127.0.0.1:1"}}"#, invalid(INTERVAL)),
+        (
+            r#"{"Name":"x","Check":{"TTL":"10s","HTTP":"http://127.0.0.1:1"}}"#,
+            invalid(INTERVAL),
+        ),
         (
             r#"{"Name":"x","Check":{"Args":["true"],"Interval":"10s"}}"#,
             Err(RequestError::Refused(scripts.into())),
@@ -53,9 +75,21 @@ fn invalid_metadata_is_refused_with_the_recorded_texts() {
     let (long, longer) = ("k".repeat(129), "v".repeat(513));
     for (key, value, why) in [
         ("bad key!", "v", "Key contains invalid characters"),
-        ("consul-x", "v", "Key prefix 'consul-' is reserved for internal use"),
-        (long.as_str(), "v", "Key is too long (limit: 128 characters)"),
-        ("k", longer.as_str(), "Value is too long (limit: 512 characters)"),
+        (
+            "consul-x",
+            "v",
+            "Key prefix 'consul-' is reserved for internal use",
+        ),
+        (
+            long.as_str(),
+            "v",
+            "Key is too long (limit: 128 characters)",
+        ),
+        (
+            "k",
+            longer.as_str(),
+            "Value is too long (limit: 512 characters)",
+        ),
     ] {
         let body = format!(r#"{{"Name":"x","Meta":{{"{key}":"{value}"}}}}"#);
         let text = format!(
@@ -68,14 +102,19 @@ fn invalid_metadata_is_refused_with_the_recorded_texts() {
 #[test]
 fn invalid_proxies_are_refused_with_the_recorded_texts() {
     let destination = |must: &str| {
-        failed(&[&format!("Proxy.DestinationServiceName must {must} for Connect proxy services")])
+        failed(&[&format!(
+            "Proxy.DestinationServiceName must {must} for Connect proxy services"
+        )])
     };
     refuses_services(&[
         (
             r#"{"Name":"gw","Kind":"mesh-gateway"}"#,
             failed(&["Port must be non-zero for a mesh-gateway"]),
         ),
-        (r#"{"Name":"p","Kind":"connect-proxy","Port":9}"#, destination("be non-empty")),
+        (
+            r#"{"Name":"p","Kind":"connect-proxy","Port":9}"#,
+            destination("be non-empty"),
+        ),
         (
             r#"{"Name":"p","Kind":"connect-proxy","Port":9,
             "Proxy":{"DestinationServiceName":"*"}}"#,
@@ -93,7 +132,10 @@ fn invalid_proxies_are_refused_with_the_recorded_texts() {
             "upstreams cannot contain duplicates of [type=\"service\", name=\"db\", \
              partition=\"\", namespace=\"\", peer=\"\", datacenter=\"\"]",
         ),
-        (r#"{"LocalBindPort":1}"#, "upstream destination name cannot be empty"),
+        (
+            r#"{"LocalBindPort":1}"#,
+            "upstream destination name cannot be empty",
+        ),
         (
             r#"{"DestinationName":"a","LocalBindPort":1},
             {"DestinationName":"b","LocalBindPort":1}"#,
@@ -141,7 +183,9 @@ fn invalid_ports_and_sidecars_are_refused_with_the_recorded_texts() {
 #[test]
 fn invalid_checks_are_refused_with_the_recorded_texts() {
     let mut world = World::new();
-    world.register(r#"{"ID":"s","Name":"s","Port":80}"#).unwrap();
+    world
+        .register(r#"{"ID":"s","Name":"s","Port":80}"#)
+        .unwrap();
     let ttl = "Invalid check: TTL must be > 0 for TTL checks";
     let not_found = |text: &str| Err(RequestError::NotFound(text.into()));
     for (body, expected) in [
@@ -165,7 +209,10 @@ fn invalid_checks_are_refused_with_the_recorded_texts() {
                 "Invalid check: FailuresBeforeWarning can't be higher than FailuresBeforeCritical",
             ),
         ),
-        (r#"{"Name":"x","TTL":"10s","Status":"Passing"}"#, invalid("Bad check status")),
+        (
+            r#"{"Name":"x","TTL":"10s","Status":"Passing"}"#,
+            invalid("Bad check status"),
+        ),
         (
             r#"{"Name":"x","TTL":"10s","ServiceID":"nosuch"}"#,
             not_found("ServiceID \"nosuch\" does not exist"),
@@ -211,11 +258,20 @@ fn unknown_ids_are_not_found() {
     let check = "Unknown check ID \"c\". Ensure that the check ID is passed, not the check name.";
     let not_found = |text: &str| Err(RequestError::NotFound(text.into()));
     assert_eq!(world.deregister("web1"), not_found(service));
-    assert_eq!(world.request(Request::DeregisterCheck("c".into())), not_found(check));
+    assert_eq!(
+        world.request(Request::DeregisterCheck("c".into())),
+        not_found(check)
+    );
     assert_eq!(world.ttl("c", "passing", ""), not_found(check));
-    assert_eq!(world.ttl("tcp", "purple", ""), invalid("Invalid check status: 'purple'"));
+    assert_eq!(
+        world.ttl("tcp", "purple", ""),
+        invalid("Invalid check status: 'purple'")
+    );
     let no_ttl = "CheckID \"tcp\" does not have associated TTL";
-    assert_eq!(world.ttl("tcp", "passing", ""), Err(RequestError::Refused(no_ttl.into())));
+    assert_eq!(
+        world.ttl("tcp", "passing", ""),
+        Err(RequestError::Refused(no_ttl.into()))
+    );
 }
 
 #[test]
@@ -227,7 +283,9 @@ fn ids_names_and_durations_are_as_recorded() {
             "Notes":"n"},{"TTL":"30s","Status":"passing"}]}"#,
         )
         .unwrap();
-    world.register_check(r#"{"Name":"node check","TTL":"15s"}"#).unwrap();
+    world
+        .register_check(r#"{"Name":"node check","TTL":"15s"}"#)
+        .unwrap();
     world
         .register_check(
             r#"{"ID":"h","Name":"http","HTTP":"http://127.0.0.1:1/","Interval":"10m",
@@ -270,10 +328,15 @@ fn a_new_registration_keeps_earlier_checks_unless_it_replaces_them() {
     assert_eq!(ids(&world), ["mine", "service:many:1", "service:many:2"]);
     let other = r#"{"Name":"many","Port":2,"Checks":[{"CheckID":"other","Name":"o","TTL":"30s"}]}"#;
     world.register(other).unwrap();
-    assert_eq!(ids(&world), ["mine", "other", "service:many:1", "service:many:2"]);
+    assert_eq!(
+        ids(&world),
+        ["mine", "other", "service:many:1", "service:many:2"]
+    );
     world.register_replacing(other, true).unwrap();
     assert_eq!(ids(&world), ["other"]);
-    world.register_replacing(r#"{"Name":"many","Port":2}"#, true).unwrap();
+    world
+        .register_replacing(r#"{"Name":"many","Port":2}"#, true)
+        .unwrap();
     assert_eq!(ids(&world), [""; 0]);
     assert!(world.catalog_check("mine").is_none() && world.catalog_check("other").is_none());
 }
@@ -289,16 +352,37 @@ fn a_sidecar_is_registered_and_removed_with_its_service() {
         .unwrap();
     world.register(body).unwrap();
     let sidecar = world.services["web1-sidecar-proxy"].clone();
-    assert_eq!((sidecar.kind.as_str(), sidecar.port), ("connect-proxy", 21_000));
-    assert_eq!((sidecar.service.as_str(), sidecar.tags[0].as_str()), ("web-sidecar-proxy", "t"));
+    assert_eq!(
+        (sidecar.kind.as_str(), sidecar.port),
+        ("connect-proxy", 21_000)
+    );
+    assert_eq!(
+        (sidecar.service.as_str(), sidecar.tags[0].as_str()),
+        ("web-sidecar-proxy", "t")
+    );
     let proxy = sidecar.proxy.clone().unwrap();
-    assert_eq!((proxy.destination_service_id.as_str(), proxy.local_service_port), ("web1", 8080));
+    assert_eq!(
+        (
+            proxy.destination_service_id.as_str(),
+            proxy.local_service_port
+        ),
+        ("web1", 8080)
+    );
     assert_eq!(world.services["both-sidecar-proxy"].port, 21_001);
-    assert_eq!(world.checks["service:web1-sidecar-proxy:1"].name, "Connect Sidecar Listening");
+    assert_eq!(
+        world.checks["service:web1-sidecar-proxy:1"].name,
+        "Connect Sidecar Listening"
+    );
     let alias = world.checks["service:web1-sidecar-proxy:2"].clone();
-    assert_eq!((alias.status.as_str(), alias.output.as_str()), ("passing", "No checks found."));
+    assert_eq!(
+        (alias.status.as_str(), alias.output.as_str()),
+        ("passing", "No checks found.")
+    );
     world.deregister("web1").unwrap();
-    assert_eq!(world.services.keys().collect::<Vec<_>>(), ["both", "both-sidecar-proxy"]);
+    assert_eq!(
+        world.services.keys().collect::<Vec<_>>(),
+        ["both", "both-sidecar-proxy"]
+    );
     assert!(world.catalog_service("web1-sidecar-proxy").is_none());
 }
 
@@ -317,8 +401,17 @@ fn an_ip_address_also_gets_the_tags_lan_and_wan() {
         .flat_map(|all| all.iter())
         .map(|(tag, tagged)| format!("{tag}={}:{}", tagged.address, tagged.port))
         .collect();
-    assert_eq!(found, ["lan_ipv4=127.0.0.20:1", "wan=198.51.100.1:12", "wan_ipv4=127.0.0.20:1"]);
-    world.register(r#"{"Name":"addr","Address":"host.example.com","Port":1}"#).unwrap();
+    assert_eq!(
+        found,
+        [
+            "lan_ipv4=127.0.0.20:1",
+            "wan=198.51.100.1:12",
+            "wan_ipv4=127.0.0.20:1"
+        ]
+    );
+    world
+        .register(r#"{"Name":"addr","Address":"host.example.com","Port":1}"#)
+        .unwrap();
     assert_eq!(world.services["addr"].tagged_addresses, None);
 }
 
@@ -328,7 +421,10 @@ fn definitions_too_large_for_the_catalog_are_refused() {
     let many = vec![r#"{"TTL":"1s"}"#; 257].join(",");
     let tags = "Invalid Tags: they take 65537 bytes, but the limit is 65536";
     refuses_services(&[
-        (&format!(r#"{{"Name":"x","Tags":["{}"]}}"#, bytes(65_513)), invalid(tags)),
+        (
+            &format!(r#"{{"Name":"x","Tags":["{}"]}}"#, bytes(65_513)),
+            invalid(tags),
+        ),
         (
             &format!(r#"{{"Name":"x","Checks":[{many}]}}"#),
             invalid("Invalid Checks: there are 257, at most 256 are allowed"),
@@ -344,7 +440,10 @@ fn definitions_too_large_for_the_catalog_are_refused() {
             ),
         ),
         (
-            &format!(r#"{{"Name":"x","Check":{{"TTL":"1s","Notes":"{}"}}}}"#, bytes(65_530)),
+            &format!(
+                r#"{{"Name":"x","Check":{{"TTL":"1s","Notes":"{}"}}}}"#,
+                bytes(65_530)
+            ),
             invalid("Invalid check: it takes 65556 bytes in the catalog, but the limit is 65536"),
         ),
     ]);
@@ -355,7 +454,11 @@ fn the_largest_service_reaches_the_catalog() {
     let mut world = World::new();
     let (tag, notes) = ("t".repeat(65_512), "n".repeat(65_000));
     let checks = vec![format!(r#"{{"TTL":"1h","Notes":"{notes}"}}"#); 256].join(",");
-    world.register(&format!(r#"{{"Name":"s","Tags":["{tag}"],"Checks":[{checks}]}}"#)).unwrap();
+    world
+        .register(&format!(
+            r#"{{"Name":"s","Tags":["{tag}"],"Checks":[{checks}]}}"#
+        ))
+        .unwrap();
     world.run_for(200.0);
     let service = world.catalog_service("s").unwrap();
     assert_eq!(service.tags.as_deref(), Some(std::slice::from_ref(&tag)));
@@ -374,12 +477,28 @@ fn validation_errors_come_before_disabled_scripts() {
                   Connect native service.\n";
     let refused = RequestError::Refused(messages::SCRIPTS_DISABLED.into());
     for (fields, expected) in [
-        (r#""Check":{"TTL":"1h","Status":"odd"}"#.to_owned(), invalid(status)),
-        (format!(r#""Check":{{{script},"Status":"odd"}}"#), invalid(status)),
-        (format!(r#""Checks":[{{{script}}},{{"HTTP":"http://x"}}]"#), invalid(INTERVAL)),
-        (format!(r#""Checks":[{{{script}}},{{"TTL":"1h"}}]"#), Err(refused)),
+        (
+            r#""Check":{"TTL":"1h","Status":"odd"}"#.to_owned(),
+            invalid(status),
+        ),
+        (
+            format!(r#""Check":{{{script},"Status":"odd"}}"#),
+            invalid(status),
+        ),
+        (
+            format!(r#""Checks":[{{{script}}},{{"HTTP":"http://x"}}]"#),
+            invalid(INTERVAL),
+        ),
+        (
+            format!(r#""Checks":[{{{script}}},{{"TTL":"1h"}}]"#),
+            Err(refused),
+        ),
         (r#""Connect":{"Native":true}"#.to_owned(), invalid(native)),
     ] {
-        assert_eq!(world.register(&format!(r#"{{"Name":"s",{fields}}}"#)), expected, "{fields}");
+        assert_eq!(
+            world.register(&format!(r#"{{"Name":"s",{fields}}}"#)),
+            expected,
+            "{fields}"
+        );
     }
 }

@@ -26,7 +26,13 @@ fn tag(world: &mut World, id: &str, tag: &str) {
 }
 
 fn catalog_tags(world: &World, id: &str) -> Vec<String> {
-    world.catalog_service(id).unwrap().tags.as_deref().unwrap().to_vec()
+    world
+        .catalog_service(id)
+        .unwrap()
+        .tags
+        .as_deref()
+        .unwrap()
+        .to_vec()
 }
 
 #[test]
@@ -58,13 +64,19 @@ fn requested_checks_of_a_declared_service_survive_a_restart() {
     world.maintain(Some("web"), true, "disk swap");
     world.maintain(Some("web-sidecar-proxy"), true, "");
     world.maintain(None, true, "");
-    world.register_check(r#"{"ID":"extra","Name":"e","TTL":"1h","ServiceID":"web"}"#).unwrap();
-    world.register_check(r#"{"ID":"gone","Name":"g","TTL":"1h","ServiceID":"other"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"extra","Name":"e","TTL":"1h","ServiceID":"web"}"#)
+        .unwrap();
+    world
+        .register_check(r#"{"ID":"gone","Name":"g","TTL":"1h","ServiceID":"other"}"#)
+        .unwrap();
     world.ttl("extra", "warning", "so so").unwrap();
     // The files no longer declare the other service, and now declare a check that a request had
     // registered.
     let declared = r#"{"ID":"extra2","Name":"of the file","TTL":"1h"}"#;
-    world.register_check(r#"{"ID":"extra2","Name":"of a request","TTL":"1h"}"#).unwrap();
+    world
+        .register_check(r#"{"ID":"extra2","Name":"of a request","TTL":"1h"}"#)
+        .unwrap();
     world.restart(&[WEB], &[declared]);
     let ids: Vec<&str> = world.checks.keys().map(String::as_str).collect();
     let expected = [
@@ -101,20 +113,34 @@ fn tags_set_in_the_catalog_stay_until_the_definition_changes() {
     tag(&mut world, "redis", "replica");
     world.restart(&[REDIS, WEB], &[]);
     world.run_for(1.0);
-    assert_eq!(catalog_tags(&world, "redis"), ["replica"], "after a restart");
+    assert_eq!(
+        catalog_tags(&world, "redis"),
+        ["replica"],
+        "after a restart"
+    );
     world.declare(&[&changed, WEB], &[]).unwrap();
     assert_eq!(catalog_tags(&world, "redis"), ["third"], "a new definition");
     tag(&mut world, "redis", "master");
     world.restart(&[REDIS, WEB], &[]);
     world.run_for(1.0);
-    assert_eq!(catalog_tags(&world, "redis"), ["slave"], "changed while the agent was down");
+    assert_eq!(
+        catalog_tags(&world, "redis"),
+        ["slave"],
+        "changed while the agent was down"
+    );
 
     world.register(&REDIS.replace("redis", "mine")).unwrap();
     tag(&mut world, "mine", "master");
     world.register(&REDIS.replace("redis", "mine")).unwrap();
-    assert_eq!(catalog_tags(&world, "mine"), ["master"], "the same registration");
+    assert_eq!(
+        catalog_tags(&world, "mine"),
+        ["master"],
+        "the same registration"
+    );
     tag(&mut world, "mine", "replica");
-    world.register(&REDIS.replace("redis", "mine").replace("6379", "6380")).unwrap();
+    world
+        .register(&REDIS.replace("redis", "mine").replace("6379", "6380"))
+        .unwrap();
     assert_eq!(catalog_tags(&world, "mine"), ["replica"], "another port");
     assert_eq!(world.catalog_service("mine").unwrap().port, 6380);
     world.run_for(300.0);
@@ -149,5 +175,11 @@ fn registering_again_restores_rows_that_vanished_from_the_catalog() {
     };
     world.external_write(CatalogCommand::Deregister(whole_node));
     world.declare(&[WEB, REDIS], &[SCAN]).unwrap();
-    assert_eq!((world.snapshot().services.len(), world.snapshot().checks.len()), (3, 6));
+    assert_eq!(
+        (
+            world.snapshot().services.len(),
+            world.snapshot().checks.len()
+        ),
+        (3, 6)
+    );
 }

@@ -11,9 +11,15 @@ pub const HOLDERS: usize = 2;
 /// The keepers of a service, in the order in which to ask them.
 pub fn holders<'a>(service: &ServiceName, keepers: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let service = service.folded();
-    let mut scored: Vec<_> = keepers.map(|keeper| (score(&service, keeper), keeper)).collect();
+    let mut scored: Vec<_> = keepers
+        .map(|keeper| (score(&service, keeper), keeper))
+        .collect();
     scored.order();
-    scored.into_iter().take(HOLDERS).map(|(_, keeper)| keeper).collect()
+    scored
+        .into_iter()
+        .take(HOLDERS)
+        .map(|(_, keeper)| keeper)
+        .collect()
 }
 
 /// The same in every release: FNV-1a, then the last steps of SplitMix64 to mix similar names.
@@ -39,8 +45,14 @@ mod tests {
             let all = holders(&service, keepers.into_iter());
             let rest = holders(&service, keepers.into_iter().skip(1));
             assert_eq!((all.len(), rest.len()), (HOLDERS, HOLDERS));
-            assert!(all.iter().all(|keeper| *keeper == "k1" || rest.contains(keeper)));
-            assert_eq!(all, holders(&format!("WEB{number}").into(), keepers.into_iter().rev()));
+            assert!(
+                all.iter()
+                    .all(|keeper| *keeper == "k1" || rest.contains(keeper))
+            );
+            assert_eq!(
+                all,
+                holders(&format!("WEB{number}").into(), keepers.into_iter().rev())
+            );
             held_by_first += usize::from(all.contains(&"k1"));
         }
         assert!((350..450).contains(&held_by_first), "{held_by_first}");

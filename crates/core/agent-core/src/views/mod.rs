@@ -111,7 +111,10 @@ impl Views {
     /// A server has let a caller read a topic: keeps a view of it, if there is room.
     pub fn want(&mut self, now: Duration, topic: FeedTopic, caller: &Caller) {
         let id = caller.digest();
-        let is_known = self.tokens.get(&id).map(|token| token.topics.contains_key(&topic));
+        let is_known = self
+            .tokens
+            .get(&id)
+            .map(|token| token.topics.contains_key(&topic));
         let is_full = is_known.is_none() && self.tokens.len() >= TOKENS_MAX;
         if is_full
             || self.paused.contains_key(&topic)
@@ -143,7 +146,10 @@ impl Views {
         (*token.topics.get_mut(topic)?, view.used_at) = (now, now);
 
         Some(Found {
-            content: view.content.clone().filter(|_| token.is_valid_for(view, wall_ms))?,
+            content: view
+                .content
+                .clone()
+                .filter(|_| token.is_valid_for(view, wall_ms))?,
             version: view.version,
             age: view.stream.age(now).max(token.stream.age(now)),
             is_followed: [token.stream, view.stream]
@@ -160,7 +166,9 @@ impl Views {
         reader: Option<&TokenId>,
     ) -> Vec<(TopicRows, Option<Duration>)> {
         let shown = |((topic, scope), view): (&(FeedTopic, Scope), &TopicView)| {
-            let FeedTopic::Service(_) = topic else { return None };
+            let FeedTopic::Service(_) = topic else {
+                return None;
+            };
             let mut age = view.stream.age(now);
             if let Some(id) = reader {
                 let token = self
@@ -186,9 +194,13 @@ impl Views {
             return None;
         }
         let topic = FeedTopic::Service(service.folded());
-        let views = self.views.iter_from(Included(&(topic.clone(), Scope::default())));
+        let views = self
+            .views
+            .iter_from(Included(&(topic.clone(), Scope::default())));
         let views = views.take_while(|((other, _), _)| *other == topic);
-        views.filter_map(|(_, view)| view.sealed.as_ref()).max_by_key(|it| it.recency())
+        views
+            .filter_map(|(_, view)| view.sealed.as_ref())
+            .max_by_key(|it| it.recency())
     }
 
     /// The query of a stream, and its token; none if the stream has ended.
@@ -200,7 +212,10 @@ impl Views {
             }
             StreamId::View(topic, scope) => {
                 let view = self.views.get_mut(&(topic.clone(), *scope))?;
-                let mut readers = self.tokens.values().filter(|token| token.reads(topic, *scope));
+                let mut readers = self
+                    .tokens
+                    .values()
+                    .filter(|token| token.reads(topic, *scope));
                 let Some(caller) = readers.find_map(|token| token.caller.clone()) else {
                     view.stream.is_started = false;
                     self.effects.push(ViewEffect::Stop(id.clone()));
@@ -209,7 +224,14 @@ impl Views {
                 (vec![topic.clone()], view.position(), caller)
             }
         };
-        Some((FeedQuery { topics, after, is_for_view: true }, caller))
+        Some((
+            FeedQuery {
+                topics,
+                after,
+                is_for_view: true,
+            },
+            caller,
+        ))
     }
 
     /// A stream has brought its next batch, of the state after the entry `at`. False if it must
@@ -230,7 +252,9 @@ impl Views {
             }
             StreamId::View(topic, _) => self.apply(now, topic, batch, at, BatchSender::Stream),
         };
-        stream.into_iter().for_each(|it| (it.is_live, it.is_delayed) = (true, false));
+        stream
+            .into_iter()
+            .for_each(|it| (it.is_live, it.is_delayed) = (true, false));
         true
     }
 
@@ -242,13 +266,21 @@ impl Views {
         batch: &Batch,
         at: LogIndex,
     ) {
-        let (Some(topic), Some(from)) = (query.topics.first(), query.after) else { return };
+        let (Some(topic), Some(from)) = (query.topics.first(), query.after) else {
+            return;
+        };
         self.set_scope(confirmed.at, caller, batch)
             .into_iter()
             .for_each(|it| it.confirmed = confirmed);
-        let view = batch.end.scope.and_then(|scope| self.views.get(&(topic.clone(), scope)));
+        let view = batch
+            .end
+            .scope
+            .and_then(|scope| self.views.get(&(topic.clone(), scope)));
         // The view may be a new one.
-        if view.and_then(TopicView::position).is_some_and(|position| position.index >= from.index) {
+        if view
+            .and_then(TopicView::position)
+            .is_some_and(|position| position.index >= from.index)
+        {
             self.apply(confirmed.at, topic, batch, at, BatchSender::SingleRead)
                 .into_iter()
                 .for_each(|it| it.confirmed = confirmed);
@@ -273,8 +305,12 @@ impl Views {
 
     /// A caller may not read a topic any more, or does not need it; without a topic, any.
     pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
-        let Some(token) = self.tokens.get_mut(&caller.digest()) else { return };
-        let lost = token.topics.remove_if(|other, _| topic.is_none_or(|it| it == other));
+        let Some(token) = self.tokens.get_mut(&caller.digest()) else {
+            return;
+        };
+        let lost = token
+            .topics
+            .remove_if(|other, _| topic.is_none_or(|it| it == other));
         let lost = Vec::from_iter(lost.map(|(topic, _)| topic));
         let scope = token.scope();
         for topic in lost {
@@ -285,31 +321,40 @@ impl Views {
 
     /// The server cannot send a stream: its topics get no view for a while.
     pub fn refuse(&mut self, now: Duration, id: &StreamId) {
-        self.topics_of(id).iter().for_each(|topic| self.pause(now, topic));
+        self.topics_of(id)
+            .iter()
+            .for_each(|topic| self.pause(now, topic));
         self.remove_unused_tokens();
     }
 
     /// The server has no room for a stream now. Its views stay, but nobody should wait on them.
     pub fn delay(&mut self, id: &StreamId) {
-        self.stream(id).into_iter().for_each(|stream| stream.is_delayed = true);
-        self.effects.extend(self.topics_of(id).into_iter().map(ViewEffect::Changed));
+        self.stream(id)
+            .into_iter()
+            .for_each(|stream| stream.is_delayed = true);
+        self.effects
+            .extend(self.topics_of(id).into_iter().map(ViewEffect::Changed));
     }
 
     fn stream(&mut self, id: &StreamId) -> Option<&mut Stream> {
         match id {
             StreamId::Token(id) => self.tokens.get_mut(id).map(|token| &mut token.stream),
-            StreamId::View(topic, scope) => {
-                self.views.get_mut(&(topic.clone(), *scope)).map(|view| &mut view.stream)
-            }
+            StreamId::View(topic, scope) => self
+                .views
+                .get_mut(&(topic.clone(), *scope))
+                .map(|view| &mut view.stream),
         }
     }
 
     fn topics_of(&self, id: &StreamId) -> Vec<FeedTopic> {
         match id {
             StreamId::View(topic, _) => vec![topic.clone()],
-            StreamId::Token(id) => {
-                self.tokens.get(id).into_iter().flat_map(|it| it.topics.keys().cloned()).collect()
-            }
+            StreamId::Token(id) => self
+                .tokens
+                .get(id)
+                .into_iter()
+                .flat_map(|it| it.topics.keys().cloned())
+                .collect(),
         }
     }
 
@@ -324,10 +369,13 @@ impl Views {
         let mut idle = Vec::new();
         for token in self.tokens.values_mut() {
             let scope = token.scope();
-            let topics = token.topics.remove_if(|_, used_at| *used_at + IDLE_MAX < now);
+            let topics = token
+                .topics
+                .remove_if(|_, used_at| *used_at + IDLE_MAX < now);
             idle.extend(topics.map(|(topic, _)| (topic, scope)));
         }
-        idle.into_iter().for_each(|(topic, scope)| self.leave(topic, scope));
+        idle.into_iter()
+            .for_each(|(topic, scope)| self.leave(topic, scope));
         self.remove_unused_tokens();
     }
 
@@ -348,7 +396,8 @@ impl Views {
         });
         view.used_at = now;
         if !std::mem::replace(&mut view.stream.is_started, true) {
-            self.effects.push(ViewEffect::Start(StreamId::View(topic, scope)));
+            self.effects
+                .push(ViewEffect::Start(StreamId::View(topic, scope)));
         }
     }
 
@@ -402,9 +451,15 @@ impl Views {
         while self.bytes > VIEWS_BYTES_MAX - TopicView::default().bytes() {
             let oldest = self.views.iter().min_by_key(|(_, view)| view.used_at);
             let oldest = oldest.filter(|(_, view)| view.used_at + BUSY_TIME < now);
-            let Some(((topic, scope), _)) = oldest else { return false };
+            let Some(((topic, scope), _)) = oldest else {
+                return false;
+            };
             let (topic, scope) = (topic.clone(), *scope);
-            for token in self.tokens.values_mut().filter(|token| token.scope() == Some(scope)) {
+            for token in self
+                .tokens
+                .values_mut()
+                .filter(|token| token.scope() == Some(scope))
+            {
                 token.topics.remove(&topic);
             }
             self.leave(topic, Some(scope));
@@ -428,12 +483,14 @@ impl Views {
             && let Some(view) = self.views.remove(&(topic.clone(), scope))
         {
             self.bytes -= view.bytes();
-            self.effects.push(ViewEffect::Stop(StreamId::View(topic, scope)));
+            self.effects
+                .push(ViewEffect::Stop(StreamId::View(topic, scope)));
         }
     }
 
     fn remove_unused_tokens(&mut self) {
         let unused = self.tokens.remove_if(|_, token| token.topics.is_empty());
-        self.effects.extend(unused.map(|(id, _)| ViewEffect::Stop(StreamId::Token(id))));
+        self.effects
+            .extend(unused.map(|(id, _)| ViewEffect::Stop(StreamId::Token(id))));
     }
 }

@@ -49,39 +49,93 @@ pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration)
             !topic.has_keys() && view(topic).is_some_and(|view| token.is_confirmed_for(view))
         };
         let topics = token.topics.keys().filter(is_kept).cloned().collect();
-        let Token { position, expires_ms, .. } = *token;
-        SavedToken { id: *id, position, expires_ms, age: age(token.stream), topics }
+        let Token {
+            position,
+            expires_ms,
+            ..
+        } = *token;
+        SavedToken {
+            id: *id,
+            position,
+            expires_ms,
+            age: age(token.stream),
+            topics,
+        }
     });
     let views = all.views.iter().filter(|((topic, _), _)| !topic.has_keys());
     let views = views.filter_map(|((topic, _), view)| {
         let (content, sealed) = (view.content.clone()?, view.sealed.clone());
-        Some(SavedView { topic: topic.clone(), content, sealed, age: age(view.stream) })
+        Some(SavedView {
+            topic: topic.clone(),
+            content,
+            sealed,
+            age: age(view.stream),
+        })
     });
     let tokens = tokens.filter(|token| !token.topics.is_empty()).collect();
-    SavedViews { wall_ms, tokens, views: views.collect() }
+    SavedViews {
+        wall_ms,
+        tokens,
+        views: views.collect(),
+    }
 }
 
 pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
     // If the clock was set back, nobody knows how old the views and their tokens' permissions are.
-    let Some(since_ms) = wall_ms.checked_sub(saved.wall_ms) else { return Views::default() };
+    let Some(since_ms) = wall_ms.checked_sub(saved.wall_ms) else {
+        return Views::default();
+    };
     let since = Duration::from_millis(since_ms);
     let stream = |age: Duration| Stream {
-        confirmed: Confirmation { at: Duration::ZERO, age: age.saturating_add(since) },
+        confirmed: Confirmation {
+            at: Duration::ZERO,
+            age: age.saturating_add(since),
+        },
         ..Stream::default()
     };
     let mut all = Views::default();
-    for SavedToken { id, position, expires_ms, age, topics } in saved.tokens {
-        let topics = topics.into_iter().map(|topic| (topic, Duration::ZERO)).collect();
-        all.tokens
-            .insert(id, Token { caller: None, position, expires_ms, stream: stream(age), topics });
+    for SavedToken {
+        id,
+        position,
+        expires_ms,
+        age,
+        topics,
+    } in saved.tokens
+    {
+        let topics = topics
+            .into_iter()
+            .map(|topic| (topic, Duration::ZERO))
+            .collect();
+        all.tokens.insert(
+            id,
+            Token {
+                caller: None,
+                position,
+                expires_ms,
+                stream: stream(age),
+                topics,
+            },
+        );
     }
-    for SavedView { topic, content, sealed, age } in saved.views {
+    for SavedView {
+        topic,
+        content,
+        sealed,
+        age,
+    } in saved.views
+    {
         let (scope, stream) = (content.position.scope.unwrap_or_default(), stream(age));
         let is_read = all.tokens.values().any(|token| token.reads(&topic, scope));
         if is_read && stream.confirmed.age <= age_max {
             all.last_version += 1;
             let (content, version) = (Some(content), all.last_version);
-            let view = TopicView { content, sealed, stream, version, ..TopicView::default() };
+            let view = TopicView {
+                content,
+                sealed,
+                stream,
+                version,
+                ..TopicView::default()
+            };
             all.bytes += view.bytes();
             all.views.insert((topic, scope), view);
         }
@@ -105,8 +159,15 @@ mod tests {
                 age: Duration::ZERO,
                 topics: Vec::new(),
             };
-            let saved = SavedViews { wall_ms: 1000, tokens: vec![token], views: Vec::new() };
-            assert_eq!(restore(saved, wall_ms, Duration::MAX).tokens.len(), token_count);
+            let saved = SavedViews {
+                wall_ms: 1000,
+                tokens: vec![token],
+                views: Vec::new(),
+            };
+            assert_eq!(
+                restore(saved, wall_ms, Duration::MAX).tokens.len(),
+                token_count
+            );
         }
     }
 }

@@ -38,7 +38,9 @@ impl Token {
 
     /// False if the view has rows from a time in which the token may have lost its permissions.
     pub fn is_confirmed_for(&self, view: &TopicView) -> bool {
-        let Stream { is_live, confirmed, .. } = self.stream;
+        let Stream {
+            is_live, confirmed, ..
+        } = self.stream;
         // A token of an earlier process has no caller.
         let is_before = |at| self.caller.is_some() && at <= confirmed.at + LOSS_TIME_MAX;
         is_live || view.changed_at.is_none_or(is_before)

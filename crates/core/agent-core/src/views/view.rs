@@ -28,7 +28,13 @@ impl Content {
     /// None if these rows cannot answer the query.
     pub fn answer(&self, query: &Query) -> Option<Answer> {
         let (TopicIndex { index, is_filtered }, body) = (self.index, self.rows.answer(query)?);
-        Some(Answer { index, index_without_wait: index, at: self.at, body, is_filtered })
+        Some(Answer {
+            index,
+            index_without_wait: index,
+            at: self.at,
+            body,
+            is_filtered,
+        })
     }
 }
 
@@ -51,8 +57,16 @@ impl SealedRows {
     pub fn answer(self, query: &Query, rights: &Rights) -> Option<Answer> {
         let (filter, mut rows) = (RowFilter::new(rights), Vec::from(self.rows));
         rows.retain(|row| row.is_shown(&filter));
-        let index = TopicIndex { index: self.seal.index, is_filtered: filter.is_filtered() };
-        Content { rows: rows.into(), index, ..Content::default() }.answer(query)
+        let index = TopicIndex {
+            index: self.seal.index,
+            is_filtered: filter.is_filtered(),
+        };
+        Content {
+            rows: rows.into(),
+            index,
+            ..Content::default()
+        }
+        .answer(query)
     }
 }
 
@@ -114,7 +128,11 @@ const VIEW_FIXED_BYTES: usize = 4 << 10;
 
 impl TopicView {
     pub fn bytes(&self) -> usize {
-        VIEW_FIXED_BYTES + self.content.as_ref().map_or(0, |content| content.rows.bytes())
+        VIEW_FIXED_BYTES
+            + self
+                .content
+                .as_ref()
+                .map_or(0, |content| content.rows.bytes())
     }
 
     pub fn position(&self) -> Option<Position> {
@@ -133,11 +151,21 @@ impl TopicView {
         }
         if let Some((_, rows)) = &batch.snapshot {
             let rows = rows.clone().into();
-            self.content = Some(Content { rows, position: batch.end, ..Content::default() });
+            self.content = Some(Content {
+                rows,
+                position: batch.end,
+                ..Content::default()
+            });
         }
-        let Some(content) = &mut self.content else { return false };
+        let Some(content) = &mut self.content else {
+            return false;
+        };
         let mut has_changed = batch.snapshot.is_some();
-        for change in batch.changes.iter().filter(|change| !content.position.includes(change)) {
+        for change in batch
+            .changes
+            .iter()
+            .filter(|change| !content.position.includes(change))
+        {
             content.rows.apply(change);
             has_changed = true;
         }
@@ -154,9 +182,16 @@ impl TopicView {
     /// Keeps a seal if it is for the present rows. Otherwise the next one will be.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
         // A server that lags may not know yet that some rows are hidden from the token.
-        let complete = TopicIndex { index: seal.index, is_filtered: false };
+        let complete = TopicIndex {
+            index: seal.index,
+            is_filtered: false,
+        };
         if let Some(content) = self.content.as_ref().filter(|it| it.index == complete) {
-            self.sealed = Some(SealedRows { seal, signature, rows: content.rows.clone() });
+            self.sealed = Some(SealedRows {
+                seal,
+                signature,
+                rows: content.rows.clone(),
+            });
         }
     }
 }

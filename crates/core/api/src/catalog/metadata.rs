@@ -22,7 +22,9 @@ pub fn complaint(meta: &TextMap) -> Option<String> {
     }
     meta.iter().find_map(|(key, value)| {
         let why = pair_complaint(key, value)?;
-        Some(format!("Couldn't load metadata pair ('{key}', '{value}'): {why}"))
+        Some(format!(
+            "Couldn't load metadata pair ('{key}', '{value}'): {why}"
+        ))
     })
 }
 
@@ -33,11 +35,17 @@ fn pair_complaint(key: &str, value: &str) -> Option<String> {
     } else if !key.chars().all(is_plain) {
         Some("Key contains invalid characters".to_owned())
     } else if key.len() > META_KEY_BYTES_MAX {
-        Some(format!("Key is too long (limit: {META_KEY_BYTES_MAX} characters)"))
+        Some(format!(
+            "Key is too long (limit: {META_KEY_BYTES_MAX} characters)"
+        ))
     } else if key.starts_with(RESERVED) {
-        Some(format!("Key prefix '{RESERVED}' is reserved for internal use"))
+        Some(format!(
+            "Key prefix '{RESERVED}' is reserved for internal use"
+        ))
     } else if value.len() > META_VALUE_BYTES_MAX {
-        Some(format!("Value is too long (limit: {META_VALUE_BYTES_MAX} characters)"))
+        Some(format!(
+            "Value is too long (limit: {META_VALUE_BYTES_MAX} characters)"
+        ))
     } else {
         None
     }

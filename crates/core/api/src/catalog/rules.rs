@@ -128,7 +128,10 @@ fn wrong_proxy(proxy: &ConnectProxy, mistakes: &mut Vec<String>) {
         } else if upstream.local_bind_address.is_empty() {
             format!("127.0.0.1:{}", upstream.local_bind_port)
         } else {
-            format!("{}:{}", upstream.local_bind_address, upstream.local_bind_port)
+            format!(
+                "{}:{}",
+                upstream.local_bind_address, upstream.local_bind_port
+            )
         };
         if !places.insert(place.clone()) {
             mistakes.push(messages::upstream_bind_twice(&place));

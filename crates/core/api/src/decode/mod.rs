@@ -77,7 +77,10 @@ impl de::Error for DecodeError {
             de::Unexpected::Map => "object".to_owned(),
             other => other.to_string(),
         };
-        DecodeError::Misfit { found, wanted: wanted.to_string() }
+        DecodeError::Misfit {
+            found,
+            wanted: wanted.to_string(),
+        }
     }
 
     fn invalid_value(found: de::Unexpected<'_>, wanted: &dyn de::Expected) -> Self {
@@ -106,6 +109,10 @@ pub fn from_value<T: DeserializeOwned + Default>(
 ) -> Result<T, DecodeError> {
     match value {
         Value::Null => Ok(T::default()),
-        value => T::deserialize(GoValue { value, unknown, at: ValuePath::Body }),
+        value => T::deserialize(GoValue {
+            value,
+            unknown,
+            at: ValuePath::Body,
+        }),
     }
 }

@@ -34,7 +34,10 @@ pub fn shown(text: &str) -> String {
     if text.len() <= SHOWN_BYTES_MAX {
         return text.to_owned();
     }
-    let end = (0..=SHOWN_BYTES_MAX).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let end = (0..=SHOWN_BYTES_MAX)
+        .rev()
+        .find(|at| text.is_char_boundary(*at))
+        .unwrap_or(0);
     format!("{}...", text.get(..end).unwrap_or_default())
 }
 
@@ -43,7 +46,9 @@ pub fn shown(text: &str) -> String {
 /// # Errors
 /// When there is no value or it is malformed.
 pub fn parse(text: &[u8]) -> Result<Value, ParseError> {
-    parse_into(text, &mut PlainTree).map(|(value, _)| value).map_err(|(error, _)| error)
+    parse_into(text, &mut PlainTree)
+        .map(|(value, _)| value)
+        .map_err(|(error, _)| error)
 }
 
 /// The first JSON value in `text` as `tree` builds it, and the offset of its end.
@@ -104,7 +109,10 @@ impl Tree for PlainTree {
     }
 
     fn object(&mut self, (): (), fields: Vec<Field<Self>>) -> Value {
-        fields.into_iter().map(|(name, (), value)| (name, value)).collect()
+        fields
+            .into_iter()
+            .map(|(name, (), value)| (name, value))
+            .collect()
     }
 }
 
@@ -211,7 +219,11 @@ impl<T: Tree> Parser<'_, T> {
 
     fn expect(&mut self, wanted: u8, context: &str) -> Result<(), ParseError> {
         let found = self.next()?;
-        if found == wanted { Ok(()) } else { Err(unexpected(found, context)) }
+        if found == wanted {
+            Ok(())
+        } else {
+            Err(unexpected(found, context))
+        }
     }
 
     /// The rest of a string whose opening quote has been read.
@@ -315,7 +327,9 @@ impl<T: Tree> Parser<'_, T> {
         }
         let digits = self.text.get(start..self.at).unwrap_or_default();
         let text = String::from_utf8_lossy(digits);
-        to_number(&text).map(Value::Number).ok_or_else(|| ParseError::NumberRange(shown(&text)))
+        to_number(&text)
+            .map(Value::Number)
+            .ok_or_else(|| ParseError::NumberRange(shown(&text)))
     }
 
     fn digits(&mut self, context: &str) -> Result<(), ParseError> {
@@ -341,7 +355,10 @@ fn to_number(text: &str) -> Option<Number> {
 }
 
 fn unexpected(found: u8, context: &str) -> ParseError {
-    ParseError::Unexpected { found, context: context.to_owned() }
+    ParseError::Unexpected {
+        found,
+        context: context.to_owned(),
+    }
 }
 
 fn quote(found: u8) -> String {

@@ -9,11 +9,21 @@ pub(super) enum ValuePath<'p> {
     /// The whole body.
     Body,
     /// A field of the type `of`.
-    Field { within: &'p ValuePath<'p>, of: &'static str, name: &'static str },
+    Field {
+        within: &'p ValuePath<'p>,
+        of: &'static str,
+        name: &'static str,
+    },
     /// An element of a list.
-    Item { within: &'p ValuePath<'p>, number: usize },
+    Item {
+        within: &'p ValuePath<'p>,
+        number: usize,
+    },
     /// An entry of a map.
-    Entry { within: &'p ValuePath<'p>, key: String },
+    Entry {
+        within: &'p ValuePath<'p>,
+        key: String,
+    },
 }
 
 impl ValuePath<'_> {
@@ -84,8 +94,11 @@ const ALIASED: [&str; 3] = ["ServiceDefinition", "CheckDefinition", "CheckRegist
 /// Types that clients know under a name other than ours.
 ///
 /// Source: transcripts as above, txn/more.txt.
-const GO_NAMES: [(&str, &str); 3] =
-    [("KvOp", "KVTxnOp"), ("[]CheckDefinition", "structs.CheckTypes"), ("[]TxnOp", "api.TxnOps")];
+const GO_NAMES: [(&str, &str); 3] = [
+    ("KvOp", "KVTxnOp"),
+    ("[]CheckDefinition", "structs.CheckTypes"),
+    ("[]TxnOp", "api.TxnOps"),
+];
 
 fn push_name(path: &mut String, name: &str) {
     if !path.is_empty() {
@@ -120,5 +133,8 @@ pub(super) fn go_type(name: &str) -> String {
 }
 
 fn go_name(ours: &str) -> &str {
-    GO_NAMES.iter().find(|(rust_name, _)| *rust_name == ours).map_or(ours, |(_, go)| *go)
+    GO_NAMES
+        .iter()
+        .find(|(rust_name, _)| *rust_name == ours)
+        .map_or(ours, |(_, go)| *go)
 }

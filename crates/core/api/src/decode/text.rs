@@ -43,17 +43,21 @@ pub enum NotText {
 const ADVICE: &str = "save the file as UTF-8";
 
 fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
-        let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        NotText::Line(1 + valid.iter().filter(|byte| **byte == b'\n').count())
-    })
+    std::str::from_utf8(bytes)
+        .map(Cow::Borrowed)
+        .map_err(|error| {
+            let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
+            NotText::Line(1 + valid.iter().filter(|byte| **byte == b'\n').count())
+        })
 }
 
 fn utf16(bytes: &[u8], unit: impl Fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, NotText> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(bytes.len());
     let read = char::decode_utf16(pairs.iter().map(|pair| unit(*pair)));
-    let is_whole = read.map(|read| read.map(|symbol| text.push(symbol))).all(|read| read.is_ok());
+    let is_whole = read
+        .map(|read| read.map(|symbol| text.push(symbol)))
+        .all(|read| read.is_ok());
     if is_whole && rest.is_empty() {
         return Ok(Cow::Owned(text));
     }

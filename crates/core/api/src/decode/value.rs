@@ -43,9 +43,10 @@ impl<'p> GoValue<'p> {
     fn whole<N: TryFrom<i128>>(&self, wanted: &str) -> Result<N, DecodeError> {
         let whole = match &self.value {
             Value::Null => Some(0),
-            Value::Number(number) => {
-                number.as_u64().map(i128::from).or_else(|| number.as_i64().map(i128::from))
-            }
+            Value::Number(number) => number
+                .as_u64()
+                .map(i128::from)
+                .or_else(|| number.as_i64().map(i128::from)),
             _ => return Err(self.mismatch(wanted)),
         };
         let fitting = whole.and_then(|whole| N::try_from(whole).ok());
@@ -59,7 +60,11 @@ impl<'p> GoValue<'p> {
             Value::Array(items) => std::mem::take(items),
             _ => return Err(self.mismatch(&path::go_type(rust_type))),
         };
-        Ok(Items { items: items.into_iter().enumerate(), unknown: self.unknown, within: &self.at })
+        Ok(Items {
+            items: items.into_iter().enumerate(),
+            unknown: self.unknown,
+            within: &self.at,
+        })
     }
 
     /// The entries of a map. `rust_type` is the compiler's name of the type that is wanted.
@@ -77,13 +82,23 @@ impl<'p> GoValue<'p> {
         of: &'static str,
         names: &'static [&'static str],
     ) -> Result<Fields<'p>, DecodeError> {
-        let unknown = if LENIENT_TYPES.contains(&of) { Unknown::Ignore } else { self.unknown };
+        let unknown = if LENIENT_TYPES.contains(&of) {
+            Unknown::Ignore
+        } else {
+            self.unknown
+        };
         let matched = match self.value {
             Value::Null => Vec::new(),
             Value::Object(given) => match_fields(given, names, unknown)?,
             _ => return Err(self.mismatch(of)),
         };
-        Ok(Fields { fields: matched.into_iter(), next: None, unknown, of, within: self.at })
+        Ok(Fields {
+            fields: matched.into_iter(),
+            next: None,
+            unknown,
+            of,
+            within: self.at,
+        })
     }
 }
 
@@ -210,7 +225,14 @@ fn entries_of<'de>(
     within: &ValuePath<'_>,
 ) -> impl de::MapAccess<'de, Error = DecodeError> {
     MapDeserializer::new(entries.into_iter().map(move |(key, value)| {
-        (key.clone(), GoValue { value, unknown, at: ValuePath::Entry { within, key } })
+        (
+            key.clone(),
+            GoValue {
+                value,
+                unknown,
+                at: ValuePath::Entry { within, key },
+            },
+        )
     }))
 }
 
@@ -232,8 +254,16 @@ impl Fields<'_> {
 
     fn value(&mut self) -> GoValue<'_> {
         let (name, value) = self.next.take().unwrap_or_default();
-        let at = ValuePath::Field { within: &self.within, of: self.of, name };
-        GoValue { value, unknown: self.unknown, at }
+        let at = ValuePath::Field {
+            within: &self.within,
+            of: self.of,
+            name,
+        };
+        GoValue {
+            value,
+            unknown: self.unknown,
+            at,
+        }
     }
 }
 
@@ -244,7 +274,9 @@ impl<'de> de::MapAccess<'de> for Fields<'_> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, DecodeError> {
-        let Some(name) = self.name() else { return Ok(None) };
+        let Some(name) = self.name() else {
+            return Ok(None);
+        };
         match seed.deserialize(name.into_deserializer()) {
             Ok(key) => Ok(Some(key)),
             Err(error) => Err(error),
@@ -269,7 +301,11 @@ fn match_fields(
     let mut matched: Vec<(&'static str, Value)> = Vec::with_capacity(fields.len());
     for (name, value) in given {
         let exact = fields.iter().find(|field| **field == name);
-        let known = exact.or_else(|| fields.iter().find(|field| field.eq_ignore_ascii_case(&name)));
+        let known = exact.or_else(|| {
+            fields
+                .iter()
+                .find(|field| field.eq_ignore_ascii_case(&name))
+        });
         let Some(known) = known else {
             if unknown == Unknown::Refuse {
                 let text = format!("json: unknown field \"{}\"", shown(&name));
@@ -280,7 +316,10 @@ fn match_fields(
         if value.is_null() {
             continue;
         }
-        match matched.iter_mut().find(|(field, _)| is_same_field(field, known)) {
+        match matched
+            .iter_mut()
+            .find(|(field, _)| is_same_field(field, known))
+        {
             Some(earlier) => *earlier = (known, value),
             None => matched.push((known, value)),
         }
@@ -302,12 +341,24 @@ const LIST_BYTES_MAX: usize = 32 << 20;
 impl<'p> Items<'p> {
     /// The next element, which takes `item_bytes` of memory once it is decoded.
     fn advance(&mut self, item_bytes: usize) -> Result<Option<GoValue<'p>>, DecodeError> {
-        let Some((number, value)) = self.items.next() else { return Ok(None) };
-        let at = ValuePath::Item { within: self.within, number };
+        let Some((number, value)) = self.items.next() else {
+            return Ok(None);
+        };
+        let at = ValuePath::Item {
+            within: self.within,
+            number,
+        };
         if item_bytes.saturating_mul(number + 1) > LIST_BYTES_MAX {
-            return Err(DecodeError::Other(format!("json: too many elements (at {})", at.text())));
+            return Err(DecodeError::Other(format!(
+                "json: too many elements (at {})",
+                at.text()
+            )));
         }
-        Ok(Some(GoValue { value, unknown: self.unknown, at }))
+        Ok(Some(GoValue {
+            value,
+            unknown: self.unknown,
+            at,
+        }))
     }
 }
 
@@ -318,7 +369,9 @@ impl<'de> de::SeqAccess<'de> for Items<'_> {
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, DecodeError> {
-        let Some(item) = self.advance(size_of::<T::Value>())? else { return Ok(None) };
+        let Some(item) = self.advance(size_of::<T::Value>())? else {
+            return Ok(None);
+        };
         Ok(Some(seed.deserialize(item)?))
     }
 }

@@ -64,10 +64,15 @@ impl Visitor<'_> for SentVisitor {
 }
 
 /// Go reads the number as a float and truncates it. None if it does not fit 64 bits.
-#[expect(clippy::cast_possible_truncation, reason = "cutting is the rule; range checked before")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "cutting is the rule; range checked before"
+)]
 fn whole_nanos(nanos: f64) -> Option<GoDuration> {
     const LIMIT: f64 = 9.2e18;
-    (-LIMIT..=LIMIT).contains(&nanos).then_some(GoDuration(nanos as i64))
+    (-LIMIT..=LIMIT)
+        .contains(&nanos)
+        .then_some(GoDuration(nanos as i64))
 }
 
 /// `#[serde(serialize_with)]`: `"1m30s"`.

@@ -77,7 +77,10 @@ pub fn parse(text: &str) -> Result<i64, ParseDurationError> {
     let mut rest = unsigned;
     while !rest.is_empty() {
         let (nanos, after) = parse_term(rest, text)?;
-        total = total.checked_add(nanos).filter(|sum| *sum <= MAGNITUDE_MAX).ok_or_else(invalid)?;
+        total = total
+            .checked_add(nanos)
+            .filter(|sum| *sum <= MAGNITUDE_MAX)
+            .ok_or_else(invalid)?;
         rest = after;
     }
     if negative {
@@ -118,7 +121,11 @@ fn parse_term<'a>(term: &'a str, text: &str) -> Result<(u64, &'a str), ParseDura
     let (whole_digits, after_whole) = split_while(term, |byte| byte.is_ascii_digit());
     let whole = match whole_digits {
         "" => 0,
-        digits => digits.parse().ok().filter(|n| *n <= MAGNITUDE_MAX).ok_or_else(invalid)?,
+        digits => digits
+            .parse()
+            .ok()
+            .filter(|n| *n <= MAGNITUDE_MAX)
+            .ok_or_else(invalid)?,
     };
     let (fraction_digits, after_fraction) = match after_whole.strip_prefix('.') {
         Some(after_point) => split_while(after_point, |byte| byte.is_ascii_digit()),
@@ -127,9 +134,14 @@ fn parse_term<'a>(term: &'a str, text: &str) -> Result<(u64, &'a str), ParseDura
     if whole_digits.is_empty() && fraction_digits.is_empty() {
         return Err(invalid());
     }
-    let (unit, rest) = split_while(after_fraction, |byte| byte != b'.' && !byte.is_ascii_digit());
+    let (unit, rest) = split_while(after_fraction, |byte| {
+        byte != b'.' && !byte.is_ascii_digit()
+    });
     if unit.is_empty() {
-        return Err(ParseDurationError(format!("missing unit in duration {}", go_quote(text))));
+        return Err(ParseDurationError(format!(
+            "missing unit in duration {}",
+            go_quote(text)
+        )));
     }
     let unit_nanos = unit_nanos(unit).ok_or_else(|| {
         let (unit, text) = (go_quote(unit), go_quote(text));
@@ -144,7 +156,10 @@ fn parse_term<'a>(term: &'a str, text: &str) -> Result<(u64, &'a str), ParseDura
 }
 
 fn split_while(text: &str, wanted: impl Fn(u8) -> bool) -> (&str, &str) {
-    let end = text.bytes().position(|byte| !wanted(byte)).unwrap_or(text.len());
+    let end = text
+        .bytes()
+        .position(|byte| !wanted(byte))
+        .unwrap_or(text.len());
     text.split_at(end)
 }
 

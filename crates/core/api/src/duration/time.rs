@@ -24,7 +24,8 @@ impl GoTime {
 
     /// Milliseconds since 1970, and 0 for an earlier time; none for Go's zero time.
     pub fn unix_ms(self) -> Option<u64> {
-        self.0.map(|time| time.as_millisecond().max(0).cast_unsigned())
+        self.0
+            .map(|time| time.as_millisecond().max(0).cast_unsigned())
     }
 
     /// From seconds since 1970; a value out of range becomes the zero time.
@@ -44,13 +45,17 @@ impl GoTime {
             return Some(GoTime(None));
         }
         let unix_secs = seconds.checked_sub(SECONDS_BEFORE_1970)?;
-        Timestamp::new(unix_secs, i32::from_be_bytes(nanos)).ok().map(|time| GoTime(Some(time)))
+        Timestamp::new(unix_secs, i32::from_be_bytes(nanos))
+            .ok()
+            .map(|time| GoTime(Some(time)))
     }
 
     /// Go's binary form, in UTC.
     pub fn to_binary(self) -> Vec<u8> {
         const UTC: [u8; 2] = [0xff, 0xff];
-        let (seconds, nanos) = match self.0.map(|time| (time.as_second(), time.subsec_nanosecond()))
+        let (seconds, nanos) = match self
+            .0
+            .map(|time| (time.as_second(), time.subsec_nanosecond()))
         {
             None => (0, 0),
             Some((unix_secs, nanos @ 0..)) => (unix_secs + SECONDS_BEFORE_1970, nanos),

@@ -41,7 +41,9 @@ pub struct DatacenterReport {
 impl DatacenterReport {
     /// The prefixes that it copies.
     pub fn key_copies(&self) -> impl Iterator<Item = &Replication> {
-        self.replication.iter().filter(|copy| copy.prefix.ends_with('/'))
+        self.replication
+            .iter()
+            .filter(|copy| copy.prefix.ends_with('/'))
     }
 }
 
@@ -62,7 +64,11 @@ pub struct Replication {
 impl Replication {
     /// The data that is copied, in words.
     pub fn subject(&self) -> &str {
-        if self.prefix.is_empty() { "tokens and policies" } else { &self.prefix }
+        if self.prefix.is_empty() {
+            "tokens and policies"
+        } else {
+            &self.prefix
+        }
     }
 }
 

@@ -7,10 +7,22 @@ use serde::{Deserialize, Serialize};
 
 /// The gates by name, ascending, each with what it is for.
 pub const GATES: [(&str, &str); 4] = [
-    ("api-gateway-upstream-routing", "API gateways also follow the routing rules of a service"),
-    ("consul-ai", "Models, tools and agents of AI applications are part of the mesh"),
-    ("localized-dns", "Sidecar proxies answer DNS queries for virtual names"),
-    ("peering-multiport-upstreams", "Proxies reach the named ports of services in other clusters"),
+    (
+        "api-gateway-upstream-routing",
+        "API gateways also follow the routing rules of a service",
+    ),
+    (
+        "consul-ai",
+        "Models, tools and agents of AI applications are part of the mesh",
+    ),
+    (
+        "localized-dns",
+        "Sidecar proxies answer DNS queries for virtual names",
+    ),
+    (
+        "peering-multiport-upstreams",
+        "Proxies reach the named ports of services in other clusters",
+    ),
 ];
 
 /// True if there is a gate with this name.

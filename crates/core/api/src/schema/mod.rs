@@ -49,9 +49,19 @@ impl Schema {
     /// The schema of `T`. Its objects must have defaults for all their fields, as bodies do.
     pub fn of<T: DeserializeOwned>() -> Schema {
         let (root, objects) = (Cell::default(), RefCell::default());
-        let read = T::deserialize(Walk { found: &root, objects: &objects });
-        assert!(read.is_ok(), "a body has defaults for all its fields: {:?}", read.err());
-        Schema { root: root.take(), objects: objects.into_inner() }
+        let read = T::deserialize(Walk {
+            found: &root,
+            objects: &objects,
+        });
+        assert!(
+            read.is_ok(),
+            "a body has defaults for all its fields: {:?}",
+            read.err()
+        );
+        Schema {
+            root: root.take(),
+            objects: objects.into_inner(),
+        }
     }
 
     /// The fields of an object, in the order in which it is printed.
@@ -79,19 +89,32 @@ impl<'w> Walk<'w> {
             return None;
         }
         self.objects.borrow_mut().insert(name, Vec::new());
-        Some(by_field(names).into_iter().map(|names| (names, Cell::default())).collect())
+        Some(
+            by_field(names)
+                .into_iter()
+                .map(|names| (names, Cell::default()))
+                .collect(),
+        )
     }
 
     fn values<'de>(self, fields: &'w [OpenField]) -> impl MapAccess<'de, Error = Error> {
         MapDeserializer::new(fields.iter().map(move |(names, found)| {
-            (names.first().copied().unwrap_or_default(), Walk { found, ..self })
+            (
+                names.first().copied().unwrap_or_default(),
+                Walk { found, ..self },
+            )
         }))
     }
 
     fn leave(self, name: &'static str, fields: Option<Vec<OpenField>>) {
         let Some(fields) = fields else { return };
-        let field = |(names, holds): OpenField| Field { names, holds: holds.take() };
-        self.objects.borrow_mut().insert(name, fields.into_iter().map(field).collect());
+        let field = |(names, holds): OpenField| Field {
+            names,
+            holds: holds.take(),
+        };
+        self.objects
+            .borrow_mut()
+            .insert(name, fields.into_iter().map(field).collect());
     }
 }
 
@@ -162,14 +185,23 @@ impl<'de> Deserializer<'de> for Walk<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let item = Cell::default();
-        let read = visitor.visit_seq(SeqDeserializer::new(once(Walk { found: &item, ..self })))?;
+        let read = visitor.visit_seq(SeqDeserializer::new(once(Walk {
+            found: &item,
+            ..self
+        })))?;
         self.found.set(Type::List(Box::new(item.take())));
         Ok(read)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let entry = Cell::default();
-        let entries = once(("", Walk { found: &entry, ..self }));
+        let entries = once((
+            "",
+            Walk {
+                found: &entry,
+                ..self
+            },
+        ));
         let read = visitor.visit_map(MapDeserializer::new(entries))?;
         self.found.set(Type::Map(Box::new(entry.take())));
         Ok(read)
@@ -193,7 +225,10 @@ impl<'de> Deserializer<'de> for Walk<'_> {
 fn by_field(all: &'static [&'static str]) -> Vec<Vec<&'static str>> {
     let mut fields: Vec<Vec<&str>> = Vec::new();
     for name in all {
-        match fields.iter_mut().find(|names| names.iter().any(|known| is_same_field(known, name))) {
+        match fields
+            .iter_mut()
+            .find(|names| names.iter().any(|known| is_same_field(known, name)))
+        {
             Some(names) => names.push(name),
             None => fields.push(vec![name]),
         }
@@ -204,7 +239,9 @@ fn by_field(all: &'static [&'static str]) -> Vec<Vec<&'static str>> {
 /// `SocketPath` and `socket_path` are two names of one field.
 pub fn is_same_field(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
-        name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
+        name.bytes()
+            .filter(|byte| *byte != b'_')
+            .map(|byte| byte.to_ascii_lowercase())
     }
     letters(one).eq(letters(other))
 }

@@ -16,7 +16,11 @@ pub struct ServiceAi {
     pub role: String,
     #[serde(skip_serializing_if = "is_default", alias = "inference_model")]
     pub inference_model: Option<AiInferenceModel>,
-    #[serde(rename = "MCPServer", skip_serializing_if = "is_default", alias = "mcp_server")]
+    #[serde(
+        rename = "MCPServer",
+        skip_serializing_if = "is_default",
+        alias = "mcp_server"
+    )]
     pub mcp_server: Option<AiMcpServer>,
     #[serde(skip_serializing_if = "is_default")]
     pub agent: Option<AiAgent>,

@@ -65,7 +65,11 @@ pub struct ServiceDefinition {
 impl ServiceDefinition {
     /// A service on the machine of its agent. Its id is its name.
     pub fn new(name: impl Into<String>, port: u16) -> Self {
-        ServiceDefinition { name: name.into(), port: port.into(), ..ServiceDefinition::default() }
+        ServiceDefinition {
+            name: name.into(),
+            port: port.into(),
+            ..ServiceDefinition::default()
+        }
     }
 }
 
@@ -195,7 +199,10 @@ pub struct Weights {
 }
 
 impl Weights {
-    pub const ONE: Weights = Weights { passing: 1, warning: 1 };
+    pub const ONE: Weights = Weights {
+        passing: 1,
+        warning: 1,
+    };
 }
 
 /// An address of a service under a name such as `wan`.

@@ -26,13 +26,21 @@ impl MassFailure {
             (healthy, total) = (healthy + usize::from(is_healthy), total + 1);
             percent = threshold.and_then(percentage).unwrap_or(0).max(percent);
         }
-        (healthy * 100 < percent * total).then_some(MassFailure { healthy, total, percent })
+        (healthy * 100 < percent * total).then_some(MassFailure {
+            healthy,
+            total,
+            percent,
+        })
     }
 }
 
 impl fmt::Display for MassFailure {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let MassFailure { healthy, total, percent } = self;
+        let MassFailure {
+            healthy,
+            total,
+            percent,
+        } = self;
         write!(
             out,
             "{healthy} of {total} instances pass, below the {PANIC_THRESHOLD} of {percent}%"
@@ -42,7 +50,12 @@ impl fmt::Display for MassFailure {
 
 /// Reads a threshold such as `50` or `50%`.
 pub fn percentage(text: &str) -> Option<usize> {
-    text.trim().trim_end_matches('%').trim_end().parse().ok().filter(|percent| *percent <= 100)
+    text.trim()
+        .trim_end_matches('%')
+        .trim_end()
+        .parse()
+        .ok()
+        .filter(|percent| *percent <= 100)
 }
 
 /// True for the checks with which an operator takes instances out.

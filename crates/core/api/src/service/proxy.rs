@@ -30,7 +30,10 @@ pub struct ConnectProxy {
     pub local_service_port: i64,
     #[serde(skip_serializing_if = "is_default", alias = "local_service_ports")]
     pub local_service_ports: Option<Vec<ServicePort>>,
-    #[serde(skip_serializing_if = "is_default", alias = "local_service_socket_path")]
+    #[serde(
+        skip_serializing_if = "is_default",
+        alias = "local_service_socket_path"
+    )]
     pub local_service_socket_path: String,
     pub mode: String,
     #[serde(skip_serializing_if = "is_default")]
@@ -179,7 +182,11 @@ pub struct AccessLogs {
     pub kind: String,
     #[serde(skip_serializing_if = "is_default")]
     pub path: String,
-    #[serde(rename = "JSONFormat", skip_serializing_if = "is_default", alias = "json_format")]
+    #[serde(
+        rename = "JSONFormat",
+        skip_serializing_if = "is_default",
+        alias = "json_format"
+    )]
     pub json_format: String,
     #[serde(skip_serializing_if = "is_default", alias = "text_format")]
     pub text_format: String,

@@ -20,8 +20,12 @@ fn the_check_of_the_getting_started_program_decodes() {
         "Check":{"Interval":"10s","Timeout":"2s","DeregisterCriticalServiceAfter":"10s"}}"#,
     );
     let check = found.unwrap().check.unwrap();
-    let seconds = [check.interval, check.timeout, check.deregister_critical_service_after]
-        .map(|span| span.0 / GoDuration::SECOND.0);
+    let seconds = [
+        check.interval,
+        check.timeout,
+        check.deregister_critical_service_after,
+    ]
+    .map(|span| span.0 / GoDuration::SECOND.0);
     assert_eq!(seconds, [10, 2, 10]);
 }
 
@@ -42,7 +46,10 @@ fn the_id_of_a_check_is_checkid_in_a_service_and_id_elsewhere() {
     let of_service = service(r#"{"Name":"a","Checks":[{"CheckID":"c1","TTL":"30s"}]}"#);
     assert_eq!(of_service.unwrap().checks.unwrap()[0].check_id, "c1");
     let alone = check(r#"{"ID":"h","Name":"n","TTL":"1s","ServiceID":"web1"}"#).unwrap();
-    assert_eq!((alone.id.as_str(), alone.service_id.as_str()), ("h", "web1"));
+    assert_eq!(
+        (alone.id.as_str(), alone.service_id.as_str()),
+        ("h", "web1")
+    );
     assert_eq!(alone.into_definition().check_id, "h");
     for (body, field) in [
         (r#"{"CheckID":"two","Name":"both"}"#, "CheckID"),

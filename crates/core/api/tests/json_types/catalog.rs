@@ -19,7 +19,10 @@ fn a_service_prints_its_fields_in_order_and_leaves_out_the_empty_ones() {
         r#""Proxy":{"Mode":"","MeshGateway":{},"Expose":{}},"Connect":{},"PeerName":"","#,
         r#""CreateIndex":0,"ModifyIndex":0}"#
     );
-    assert_eq!(String::from_utf8_lossy(&to_json(&service, Layout::Compact)), expected);
+    assert_eq!(
+        String::from_utf8_lossy(&to_json(&service, Layout::Compact)),
+        expected
+    );
 }
 
 #[test]
@@ -37,7 +40,11 @@ fn a_registration_of_all_parts_decodes() {
 
 #[test]
 fn an_unknown_field_of_a_registration_is_refused() {
-    for body in [r#"{"Nope":1}"#, r#"{"Service":{"Nope":1}}"#, r#"{"Check":{"Nope":1}}"#] {
+    for body in [
+        r#"{"Nope":1}"#,
+        r#"{"Service":{"Nope":1}}"#,
+        r#"{"Check":{"Nope":1}}"#,
+    ] {
         assert!(decode::<CatalogRegistration>(body.as_bytes(), Unknown::Refuse).is_err());
     }
 }

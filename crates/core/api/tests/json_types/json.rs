@@ -9,7 +9,10 @@ use tribune_api::json::{Base64, Layout, decode_base64, to_json};
 #[test]
 fn html_characters_and_line_separators_are_escaped() {
     let found = to_json("a<b>&\u{2028}é\"", Layout::Compact);
-    assert_eq!(String::from_utf8_lossy(&found), r#""a\u003cb\u003e\u0026\u2028é\"""#);
+    assert_eq!(
+        String::from_utf8_lossy(&found),
+        r#""a\u003cb\u003e\u0026\u2028é\"""#
+    );
 }
 
 #[test]
@@ -22,7 +25,10 @@ fn pretty_output_indents_by_four_and_ends_with_a_newline() {
 #[test]
 fn floats_print_as_go_prints_them() {
     let found = to_json(&[0.0, 1.5, -2.0, 1e-5, 1e-7, 1e300], Layout::Compact);
-    assert_eq!(String::from_utf8_lossy(&found), "[0,1.5,-2,0.00001,1e-7,1e300]");
+    assert_eq!(
+        String::from_utf8_lossy(&found),
+        "[0,1.5,-2,0.00001,1e-7,1e300]"
+    );
 }
 
 #[test]

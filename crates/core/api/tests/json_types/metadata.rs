@@ -15,13 +15,25 @@ fn each_rule_has_its_text() {
         ("", "v", "Key cannot be blank"),
         ("bad key!", "v", "Key contains invalid characters"),
         (&long_key, "v", "Key is too long (limit: 128 characters)"),
-        ("consul-x", "v", "Key prefix 'consul-' is reserved for internal use"),
-        ("k", &long_value, "Value is too long (limit: 512 characters)"),
+        (
+            "consul-x",
+            "v",
+            "Key prefix 'consul-' is reserved for internal use",
+        ),
+        (
+            "k",
+            &long_value,
+            "Value is too long (limit: 512 characters)",
+        ),
     ] {
         let expected = format!("Couldn't load metadata pair ('{key}', '{value}'): {why}");
         assert_eq!(complaint(&of(key, value)), Some(expected));
     }
-    let pairs = |count: usize| (0..count).map(|at| (at.to_string(), String::new())).collect();
+    let pairs = |count: usize| {
+        (0..count)
+            .map(|at| (at.to_string(), String::new()))
+            .collect()
+    };
     assert_eq!(complaint(&pairs(64)), None);
     let text = "Node metadata cannot contain more than 64 key/value pairs";
     assert_eq!(complaint(&pairs(65)).as_deref(), Some(text));

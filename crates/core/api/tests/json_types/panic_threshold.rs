@@ -15,6 +15,10 @@ fn checks_are_ignored_only_below_a_valid_threshold() {
         (0, None, false),
     ] {
         let instances = (0..4).map(|number| (number < healthy, threshold));
-        assert_eq!(MassFailure::of(instances).is_some(), expected, "{healthy} {threshold:?}");
+        assert_eq!(
+            MassFailure::of(instances).is_some(),
+            expected,
+            "{healthy} {threshold:?}"
+        );
     }
 }

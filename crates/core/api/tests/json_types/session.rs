@@ -17,7 +17,11 @@ fn a_small_lock_delay_is_seconds_and_a_large_one_nanoseconds() {
     ] {
         let body = format!("{{\"LockDelay\":{text}}}");
         let asked: SessionCreate = decode(body.as_bytes(), Unknown::Ignore).unwrap();
-        assert_eq!(asked.lock_delay, Some(LockDelay(GoDuration(nanos))), "{text}");
+        assert_eq!(
+            asked.lock_delay,
+            Some(LockDelay(GoDuration(nanos))),
+            "{text}"
+        );
     }
 }
 
@@ -28,7 +32,10 @@ fn times_of_a_program_are_sent_as_texts() {
         ..SessionCreate::with_ttl(Duration::from_secs(90))
     };
     let sent = serde_json::to_value(create).unwrap();
-    assert_eq!((&sent["TTL"], &sent["LockDelay"]), (&"1m30s".into(), &"1.5s".into()));
+    assert_eq!(
+        (&sent["TTL"], &sent["LockDelay"]),
+        (&"1m30s".into(), &"1.5s".into())
+    );
 }
 
 #[test]

@@ -16,7 +16,10 @@ fn operations_decode_as_consul_decodes_them() {
     assert_eq!(ops("[{}]"), Ok(vec![TxnOp::default()]));
     let lower = ops(r#"[{"KV":{"verb":"set","key":"lower","value":"MQ=="}}]"#).unwrap();
     let kv = lower[0].kv.clone().unwrap();
-    assert_eq!((kv.verb.as_str(), kv.value.0.as_ref()), ("set", b"1".as_slice()));
+    assert_eq!(
+        (kv.verb.as_str(), kv.value.0.as_ref()),
+        ("set", b"1".as_slice())
+    );
     for body in [
         "{}",
         "nonsense",
@@ -32,11 +35,24 @@ fn operations_decode_as_consul_decodes_them() {
 
 #[test]
 fn an_answer_carries_the_meta_of_a_read_only_transaction() {
-    let plain = TxnAnswer { results: Some(vec![]), ..TxnAnswer::default() };
-    assert_eq!(to_json(&plain, Layout::Compact), br#"{"Results":[],"Errors":null}"#);
+    let plain = TxnAnswer {
+        results: Some(vec![]),
+        ..TxnAnswer::default()
+    };
+    assert_eq!(
+        to_json(&plain, Layout::Compact),
+        br#"{"Results":[],"Errors":null}"#
+    );
     let read = TxnAnswer {
-        errors: Some(vec![TxnError { op_index: 1, what: "w".into() }]),
-        meta: Some(QueryMeta { index: 1, known_leader: true, ..QueryMeta::default() }),
+        errors: Some(vec![TxnError {
+            op_index: 1,
+            what: "w".into(),
+        }]),
+        meta: Some(QueryMeta {
+            index: 1,
+            known_leader: true,
+            ..QueryMeta::default()
+        }),
         ..TxnAnswer::default()
     };
     let expected = concat!(
@@ -44,12 +60,18 @@ fn an_answer_carries_the_meta_of_a_read_only_transaction() {
         r#""KnownLeader":true,"ConsistencyLevel":"","NotModified":false,"Backend":0,"#,
         r#""ResultsFilteredByACLs":false}"#
     );
-    assert_eq!(String::from_utf8_lossy(&to_json(&read, Layout::Compact)), expected);
+    assert_eq!(
+        String::from_utf8_lossy(&to_json(&read, Layout::Compact)),
+        expected
+    );
 }
 
 #[test]
 fn a_result_is_an_object_of_its_noun() {
-    let result = TxnResult::Kv(KvPair { key: "a".into(), ..KvPair::default() });
+    let result = TxnResult::Kv(KvPair {
+        key: "a".into(),
+        ..KvPair::default()
+    });
     let text = to_json(&result, Layout::Compact);
     assert!(text.starts_with(br#"{"KV":{"LockIndex":0,"Key":"a","#));
 }

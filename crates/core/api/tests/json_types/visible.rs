@@ -12,7 +12,10 @@ fn control_characters_are_escaped() {
     );
     assert_eq!(text("a\tb\nc\r\nd\re\u{7}"), "a\tb\nc\r\nd\\re\\u{7}");
     assert_eq!(bytes(b"a\xff\x1b[m\n"), "a\\xff\\u{1b}[m\n");
-    assert_eq!(json("{\"a\": \"\u{9b}\u{7f}\"\n}"), "{\"a\": \"\\u009b\\u007f\"\n}");
+    assert_eq!(
+        json("{\"a\": \"\u{9b}\u{7f}\"\n}"),
+        "{\"a\": \"\\u009b\\u007f\"\n}"
+    );
 }
 
 #[test]

@@ -6,10 +6,17 @@ use tribune_api::why::Reason;
 #[test]
 fn reasons_serialise_with_their_type_and_fields() {
     let reasons = [
-        Reason::NodeMaintenance { notes: "disk".into() },
-        Reason::ServiceCheck { check_id: "c".into(), status: "critical".into() },
+        Reason::NodeMaintenance {
+            notes: "disk".into(),
+        },
+        Reason::ServiceCheck {
+            check_id: "c".into(),
+            status: "critical".into(),
+        },
         Reason::MissingTag { tag: "v2".into() },
-        Reason::NotForDns { why: "its name has a dot".into() },
+        Reason::NotForDns {
+            why: "its name has a dot".into(),
+        },
         Reason::NotInCatalog,
     ];
     let expected = concat!(

@@ -28,13 +28,22 @@ struct Origins<'a> {
 impl<'a> Origins<'a> {
     /// Most aliases follow a check on their own node.
     fn likeliest_for(&self, alias: &CheckRow) -> &'a CheckRow {
-        self.first_by_node.get(&alias.node).copied().unwrap_or(self.first)
+        self.first_by_node
+            .get(&alias.node)
+            .copied()
+            .unwrap_or(self.first)
     }
 }
 
 /// Takes the aliases whose origin is known out of the checks. Only their output names it.
 pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
-    let failing = || standing.checks.iter().copied().filter(|check| is_failing(check));
+    let failing = || {
+        standing
+            .checks
+            .iter()
+            .copied()
+            .filter(|check| is_failing(check))
+    };
     if !failing().any(|check| check.kind == ALIAS) {
         return Vec::new();
     }
@@ -42,7 +51,10 @@ pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
     for check in failing().filter(|check| check.kind != ALIAS) {
         let same_name = origins
             .entry(alias_failing(&check.name, ""))
-            .or_insert_with(|| Origins { first: check, first_by_node: SortedMap::new() });
+            .or_insert_with(|| Origins {
+                first: check,
+                first_by_node: SortedMap::new(),
+            });
         same_name.first_by_node.entry(&check.node).or_insert(check);
     }
     let (tables, mut echoes) = (standing.tables, Vec::new());
@@ -66,7 +78,9 @@ pub(super) fn add_effects(findings: &mut [Finding], echoes: &[Echo<'_>], standin
     for (position, finding) in findings.iter().enumerate() {
         if !is_of_passing_check(finding.kind) {
             let is_of_node = finding.subject.service.is_empty();
-            positions.entry((is_of_node, finding.key.clone())).or_insert(position);
+            positions
+                .entry((is_of_node, finding.key.clone()))
+                .or_insert(position);
         }
     }
     for Echo { alias, origin } in echoes {

@@ -36,26 +36,52 @@ impl Symptom<'_> {
     }
 
     fn is_failure(&self) -> bool {
-        matches!(self.kind, ProblemKind::ServiceFailing | ProblemKind::SidecarFailing)
+        matches!(
+            self.kind,
+            ProblemKind::ServiceFailing | ProblemKind::SidecarFailing
+        )
     }
 }
 
 pub(super) fn find(standing: &Standing<'_>) -> Vec<Finding> {
     let mut by_instance = SortedMap::<(NodeName, String), Vec<Symptom<'_>>>::new();
-    for check in standing.checks.iter().filter(|check| !check.service_id.is_empty()) {
-        let Some(row) = standing.tables.service(&check.node, &check.service_id) else { continue };
-        let Some(kind) = kind_of(check, row, standing) else { continue };
+    for check in standing
+        .checks
+        .iter()
+        .filter(|check| !check.service_id.is_empty())
+    {
+        let Some(row) = standing.tables.service(&check.node, &check.service_id) else {
+            continue;
+        };
+        let Some(kind) = kind_of(check, row, standing) else {
+            continue;
+        };
         let is_of_sidecar = is_sidecar(row);
-        let service = if is_of_sidecar { &row.proxy_destination } else { &row.service };
+        let service = if is_of_sidecar {
+            &row.proxy_destination
+        } else {
+            &row.service
+        };
         let instance = (check.node.folded(), served_instance(row));
-        let symptom = Symptom { kind, check, service, is_of_sidecar };
+        let symptom = Symptom {
+            kind,
+            check,
+            service,
+            is_of_sidecar,
+        };
         by_instance.entry(instance).or_default().push(symptom);
     }
     let mut by_service = SortedMap::<_, Vec<Symptom<'_>>>::new();
     for symptom in by_instance.into_values().flat_map(causes) {
-        by_service.entry((symptom.service.folded(), symptom.kind)).or_default().push(symptom);
+        by_service
+            .entry((symptom.service.folded(), symptom.kind))
+            .or_default()
+            .push(symptom);
     }
-    by_service.values().filter_map(|symptoms| of_service(symptoms, standing)).collect()
+    by_service
+        .values()
+        .filter_map(|symptoms| of_service(symptoms, standing))
+        .collect()
 }
 
 fn kind_of(check: &CheckRow, row: &ServiceRow, standing: &Standing<'_>) -> Option<ProblemKind> {
@@ -66,7 +92,11 @@ fn kind_of(check: &CheckRow, row: &ServiceRow, standing: &Standing<'_>) -> Optio
         && !row.kind.is_empty()
         && let Some(note) = proxy_note(check)
     {
-        Some(if fails_calls(note) { ProblemKind::ProxyFailing } else { ProblemKind::ProxyOutdated })
+        Some(if fails_calls(note) {
+            ProblemKind::ProxyFailing
+        } else {
+            ProblemKind::ProxyOutdated
+        })
     } else if !is_failing(check) {
         let is_news = is_flapping(check, standing.now_ms) && check.kind != ALIAS;
         is_news.then_some(ProblemKind::CheckFlapping)
@@ -97,7 +127,10 @@ fn served_instance(row: &ServiceRow) -> String {
 
 /// The symptoms of one instance that do not follow from its others, at most one of each kind.
 fn causes(mut symptoms: Vec<Symptom<'_>>) -> Vec<Symptom<'_>> {
-    if symptoms.iter().any(|symptom| is_failing(symptom.check) && !symptom.is_echo()) {
+    if symptoms
+        .iter()
+        .any(|symptom| is_failing(symptom.check) && !symptom.is_echo())
+    {
         symptoms.retain(|symptom| !(symptom.is_echo() && symptom.is_of_sidecar));
     }
     symptoms.order_by_key(|symptom| (!is_critical(symptom.check), symptom.is_of_sidecar));
@@ -117,14 +150,23 @@ fn causes(mut symptoms: Vec<Symptom<'_>>) -> Vec<Symptom<'_>> {
 
 /// The symptoms are of one kind, and of different instances of one service.
 fn of_service(symptoms: &[Symptom<'_>], standing: &Standing<'_>) -> Option<Finding> {
-    let worst = symptoms.iter().min_by_key(|symptom| !is_critical(symptom.check))?;
+    let worst = symptoms
+        .iter()
+        .min_by_key(|symptom| !is_critical(symptom.check))?;
     let (kind, service) = (worst.kind, worst.service);
     // A node's flapping check has the name of the node as its key.
-    let scope = if kind == ProblemKind::CheckFlapping { "service/" } else { "" };
+    let scope = if kind == ProblemKind::CheckFlapping {
+        "service/"
+    } else {
+        ""
+    };
     let key = format!("{scope}{}", service.folded());
     let mut finding = of_check(kind, &key, worst.check, standing.now_ms);
-    let usable =
-        if worst.is_of_sidecar { standing.sidecars(service) } else { standing.instances(service) };
+    let usable = if worst.is_of_sidecar {
+        standing.sidecars(service)
+    } else {
+        standing.instances(service)
+    };
     finding.subject.service = service.to_string();
     (finding.count, finding.total) = (symptoms.len(), usable.total.max(symptoms.len()));
     for symptom in symptoms {
@@ -141,7 +183,10 @@ fn of_service(symptoms: &[Symptom<'_>], standing: &Standing<'_>) -> Option<Findi
     finding.severity = Severity::critical_if(is_unavailable && worst.is_failure());
     if kind == ProblemKind::ProxyFailing {
         // Their checks pass, so they still count as usable.
-        let in_use = symptoms.iter().filter(|symptom| standing.is_usable(symptom.check)).count();
+        let in_use = symptoms
+            .iter()
+            .filter(|symptom| standing.is_usable(symptom.check))
+            .count();
         finding.severity = Severity::critical_if(in_use > 0 && in_use >= usable.count);
         if symptoms.iter().any(Symptom::hangs) {
             finding.effects.breaks.insert(service.folded());

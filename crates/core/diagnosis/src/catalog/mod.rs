@@ -42,7 +42,10 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let echoes = aliases::take(&mut standing);
     let mut findings = nodes::find(&standing);
     if is_frozen(facts) {
-        for lost in findings.iter_mut().filter(|node| node.kind == ProblemKind::NodeLost) {
+        for lost in findings
+            .iter_mut()
+            .filter(|node| node.kind == ProblemKind::NodeLost)
+        {
             lost.next_step = Some(wording::REMOVE_AFTER_STANDBY);
         }
     }
@@ -60,11 +63,15 @@ fn is_frozen(facts: &Facts) -> bool {
 fn refused_tokens<'a>(facts: &'a Facts, viewer: Viewer<'a>) -> impl Iterator<Item = Finding> {
     let filter = viewer.filter();
     let refused = facts.agents.iter().filter(|agent| agent.has_refused_token);
-    refused.filter(move |agent| filter.shows(Resource::Node, &agent.name)).map(|agent| {
-        let mut finding = Finding::critical(ProblemKind::TokenRefused, &agent.name.to_lowercase());
-        finding.subject.node.clone_from(&agent.name);
-        finding.because("a token of its agent, services or checks is refused, so old data stays")
-    })
+    refused
+        .filter(move |agent| filter.shows(Resource::Node, &agent.name))
+        .map(|agent| {
+            let mut finding =
+                Finding::critical(ProblemKind::TokenRefused, &agent.name.to_lowercase());
+            finding.subject.node.clone_from(&agent.name);
+            finding
+                .because("a token of its agent, services or checks is refused, so old data stays")
+        })
 }
 
 fn is_failing(check: &CheckRow) -> bool {
@@ -76,7 +83,9 @@ fn is_critical(check: &CheckRow) -> bool {
 }
 
 fn is_flapping(check: &CheckRow, now_ms: u64) -> bool {
-    check.changes.is_flapping(u32::try_from(now_ms / 1000).unwrap_or(u32::MAX))
+    check
+        .changes
+        .is_flapping(u32::try_from(now_ms / 1000).unwrap_or(u32::MAX))
 }
 
 fn since_ms(check: &CheckRow) -> Option<u64> {
@@ -85,7 +94,10 @@ fn since_ms(check: &CheckRow) -> Option<u64> {
 
 /// The last line of the output, if it has the form in which an agent says what a proxy lacks.
 fn proxy_note(check: &CheckRow) -> Option<&str> {
-    let (_, last_line) = check.output.ends_with('.').then(|| check.output.rsplit_once('\n'))??;
+    let (_, last_line) = check
+        .output
+        .ends_with('.')
+        .then(|| check.output.rsplit_once('\n'))??;
     last_line.starts_with(NOTE_START).then_some(last_line)
 }
 
@@ -97,8 +109,14 @@ fn is_of_passing_check(kind: ProblemKind) -> bool {
 
 /// A finding with the details of the check that shows it.
 pub(crate) fn of_check(kind: ProblemKind, key: &str, check: &CheckRow, now_ms: u64) -> Finding {
-    let name = if check.name.is_empty() { check.id.as_str() } else { &check.name };
-    let output = [&*check.output, &*check.notes].into_iter().find(|text| !text.is_empty());
+    let name = if check.name.is_empty() {
+        check.id.as_str()
+    } else {
+        &check.name
+    };
+    let output = [&*check.output, &*check.notes]
+        .into_iter()
+        .find(|text| !text.is_empty());
     let output = output.map_or("no output yet", |output| output.trim());
     let (node, check_name) = (cut_name(check.node.as_str()), cut_name(name));
     let output = match kind {
@@ -123,7 +141,12 @@ pub(crate) fn of_check(kind: ProblemKind, key: &str, check: &CheckRow, now_ms: u
     };
     let service_id = check.service_id.to_string();
     let finding = Finding {
-        subject: Subject { node, service_id, check: check_name, ..Subject::default() },
+        subject: Subject {
+            node,
+            service_id,
+            check: check_name,
+            ..Subject::default()
+        },
         is_flapping: is_flapping(check, now_ms),
         output: output.to_owned(),
         since_ms: since_ms(check).filter(|_| !is_of_passing_check(kind)),

@@ -12,8 +12,14 @@ use crate::report::{ProblemKind, Severity};
 
 pub(super) fn find(standing: &Standing<'_>) -> Vec<Finding> {
     let mut worst = SortedMap::new();
-    for check in standing.checks.iter().filter(|check| check.service_id.is_empty()) {
-        let Some(kind) = kind_of(check, standing) else { continue };
+    for check in standing
+        .checks
+        .iter()
+        .filter(|check| check.service_id.is_empty())
+    {
+        let Some(kind) = kind_of(check, standing) else {
+            continue;
+        };
         let kept = worst.entry((check.node.folded(), kind)).or_insert(*check);
         if is_critical(check) && !is_critical(kept) {
             *kept = check;
@@ -50,7 +56,11 @@ fn add_effects(finding: &mut Finding, check: &CheckRow, standing: &Standing<'_>)
     for row in instances.filter(|row| row.service.as_str() != SERVER_SERVICE) {
         finding.total += 1;
         let is_unavailable = is_critical(check) && standing.instances(&row.service).count == 0;
-        let names = if is_unavailable { &mut effects.unavailable } else { &mut effects.affected };
+        let names = if is_unavailable {
+            &mut effects.unavailable
+        } else {
+            &mut effects.affected
+        };
         names.insert(row.service.to_string());
         if is_unavailable || is_critical(check) && !is_planned {
             effects.breaks.insert(row.service.folded());

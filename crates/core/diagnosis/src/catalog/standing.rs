@@ -45,12 +45,16 @@ impl<'a> Standing<'a> {
         let lost = lost.map(|check| check.node.folded()).collect_set();
         checks.retain(|check| is_loss(check) || !lost.contains(&check.node.folded()));
         let critical = checks.iter().filter(|check| is_critical(check));
-        let of_nodes = checks.iter().filter(|row| row.service_id.is_empty() && is_failing(row));
+        let of_nodes = checks
+            .iter()
+            .filter(|row| row.service_id.is_empty() && is_failing(row));
         Standing {
             tables: facts.view.catalog(),
             now_ms: facts.now_ms,
             filter,
-            critical: critical.map(|row| (row.node.folded(), row.service_id.as_str())).collect(),
+            critical: critical
+                .map(|row| (row.node.folded(), row.service_id.as_str()))
+                .collect(),
             failing_nodes: of_nodes.map(|check| check.node.folded()).collect_set(),
             checks,
             counted: RefCell::default(),

@@ -12,10 +12,18 @@ use super::World;
 fn report(world: &mut World, node: &str, json: &str) -> SessionId {
     world.set_node(node, "serfHealth", "passing");
     let id = SessionId(node.repeat(32).parse().unwrap());
-    let session = SessionCreate { id, node: node.into(), ..SessionCreate::default() };
+    let session = SessionCreate {
+        id,
+        node: node.into(),
+        ..SessionCreate::default()
+    };
     world.write(Command::Session(SessionCommand::Create(session)));
     let key = format!("{REPORT_PREFIX}{id}").as_str().into();
-    let set = KvSet { key, value: json.to_owned().into(), flags: 0 };
+    let set = KvSet {
+        key,
+        value: json.to_owned().into(),
+        flags: 0,
+    };
     world.write(Command::Kv(KvCommand::Lock(set, id.to_string())));
     id
 }
@@ -26,13 +34,24 @@ fn balancers_that_share_a_certificate_have_one_problem_until_their_sessions_end(
     let json = r#"[{"Name": "a.test", "Expires": "2026-01-03T10:00:00Z", "Cause": "refused"}]"#;
     let sessions = [report(&mut world, "1", json), report(&mut world, "2", json)];
     let start = "The certificate a.test of a load balancer on 1, 2";
-    let problem = world
-        .expect(&[&format!("warning: {start} needs attention, and is valid until 2026-01-03.")]);
-    assert_eq!((&*problem.id, &*problem.cause), ("balancer-certificate/a.test", "refused"));
-    assert_eq!(world.diagnose_with(&[(Resource::Service, ""), (Resource::Node, "")]).total, 0);
+    let problem = world.expect(&[&format!(
+        "warning: {start} needs attention, and is valid until 2026-01-03."
+    )]);
+    assert_eq!(
+        (&*problem.id, &*problem.cause),
+        ("balancer-certificate/a.test", "refused")
+    );
+    assert_eq!(
+        world
+            .diagnose_with(&[(Resource::Service, ""), (Resource::Node, "")])
+            .total,
+        0
+    );
 
     world.now_ms += 2 * 24 * 3_600_000;
-    world.expect(&[&format!("critical: {start} has expired or expires today: 2026-01-03.")]);
+    world.expect(&[&format!(
+        "critical: {start} has expired or expires today: 2026-01-03."
+    )]);
     for id in sessions {
         world.write(Command::Session(SessionCommand::Destroy(id)));
     }
@@ -43,20 +62,37 @@ fn balancers_that_share_a_certificate_have_one_problem_until_their_sessions_end(
 fn a_missing_certificate_is_a_warning_and_a_damaged_report_hides_no_other() {
     let mut world = World::formed();
     report(&mut world, "1", "[{");
-    report(&mut world, "2", r#"[{"Name": "a.test", "Cause": "refused"}]"#);
+    report(
+        &mut world,
+        "2",
+        r#"[{"Name": "a.test", "Cause": "refused"}]"#,
+    );
     world.expect(&["warning: The certificate a.test of a load balancer on 2 is not available."]);
 }
 
 #[test]
 fn a_front_door_is_critical_only_if_its_requests_fail() {
     for (field, expected) in [
-        ("Failures", "critical: A load balancer on 1 cannot serve some or all of its routes."),
-        ("Delays", "warning: A load balancer on 1 may be out of date."),
+        (
+            "Failures",
+            "critical: A load balancer on 1 cannot serve some or all of its routes.",
+        ),
+        (
+            "Delays",
+            "warning: A load balancer on 1 may be out of date.",
+        ),
     ] {
         let mut world = World::formed();
-        report(&mut world, "1", &format!(r#"{{"Balancer": ":80", "{field}": ["a", "b"]}}"#));
+        report(
+            &mut world,
+            "1",
+            &format!(r#"{{"Balancer": ":80", "{field}": ["a", "b"]}}"#),
+        );
         let problem = world.expect(&[expected]);
-        assert_eq!((&*problem.id, &*problem.cause), ("balancer-failing/1/:80", ":80: a; b"));
+        assert_eq!(
+            (&*problem.id, &*problem.cause),
+            ("balancer-failing/1/:80", ":80: a; b")
+        );
     }
 }
 
@@ -64,10 +100,17 @@ fn a_front_door_is_critical_only_if_its_requests_fail() {
 fn front_doors_that_refuse_the_tags_of_a_service_have_one_problem() {
     let mut world = World::formed();
     for node in ["1", "2"] {
-        report(&mut world, node, r#"{"RefusedTags": {"web": "closed"}, "OfALaterVersion": 1}"#);
+        report(
+            &mut world,
+            node,
+            r#"{"RefusedTags": {"web": "closed"}, "OfALaterVersion": 1}"#,
+        );
     }
     let problem = world.expect(&["warning: A load balancer on 1, 2 refuses tags of web."]);
-    assert_eq!((&*problem.cause, &*problem.command), ("closed", "tribune lb routes"));
+    assert_eq!(
+        (&*problem.cause, &*problem.command),
+        ("closed", "tribune lb routes")
+    );
 }
 
 #[test]

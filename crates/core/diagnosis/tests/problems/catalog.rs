@@ -78,7 +78,10 @@ fn a_check_of_a_node_is_not_repeated_by_aliases_and_hides_no_other_failure() {
     let mut world = World::new();
     world.set_with_sidecar("n1", "db", "passing");
     world.set_node("n1", "disk", "critical");
-    let alias = CheckRow { kind: "alias".into(), ..check("db:2", "critical") };
+    let alias = CheckRow {
+        kind: "alias".into(),
+        ..check("db:2", "critical")
+    };
     world.register("n1", Some(sidecar("db")), alias);
     world.expect(&["critical: A check of the node n1 fails."]);
     world.set_instance("n1", "web", "critical");
@@ -92,10 +95,21 @@ fn a_check_of_a_node_is_not_repeated_by_aliases_and_hides_no_other_failure() {
 fn planned_work_is_a_warning_until_calls_fail() {
     let mut world = World::new();
     world.set_node("n1", "_node_maintenance", "critical");
-    world.register("n2", Some(instance("web")), check("_service_drain:web", "warning"));
+    world.register(
+        "n2",
+        Some(instance("web")),
+        check("_service_drain:web", "warning"),
+    );
     world.set_with_sidecar("n2", "db", "passing");
-    world.register("n2", Some(instance("db")), check("_service_maintenance:db", "critical"));
-    let alias = CheckRow { kind: "alias".into(), ..check("db:2", "critical") };
+    world.register(
+        "n2",
+        Some(instance("db")),
+        check("_service_maintenance:db", "critical"),
+    );
+    let alias = CheckRow {
+        kind: "alias".into(),
+        ..check("db:2", "critical")
+    };
     world.register("n2", Some(sidecar("db")), alias);
     world.expect(&[
         "warning: The node n1 is in maintenance.",
@@ -105,14 +119,20 @@ fn planned_work_is_a_warning_until_calls_fail() {
     world.fail_calls("web", "db");
     let diagnosis = world.diagnose();
     assert_eq!((diagnosis.status, diagnosis.total), (Verdict::Critical, 3));
-    assert_eq!(diagnosis.problems[0].command, "tribune maint -disable -service=db");
+    assert_eq!(
+        diagnosis.problems[0].command,
+        "tribune maint -disable -service=db"
+    );
 }
 
 #[test]
 fn only_the_note_of_a_proxy_says_that_it_is_outdated() {
     let mut world = World::new();
     let output = "TCP connect: Success\nThe proxy may have an old configuration: it is away.";
-    let noted = |id| CheckRow { output: output.to_owned(), ..check(id, "passing") };
+    let noted = |id| CheckRow {
+        output: output.to_owned(),
+        ..check(id, "passing")
+    };
     world.register("n1", Some(instance("db")), noted("db"));
     world.expect(&[]);
     world.now_ms += 60_000;
@@ -126,7 +146,10 @@ fn only_the_note_of_a_proxy_says_that_it_is_outdated() {
 fn a_proxy_that_hangs_or_cannot_listen_is_critical_once_no_other_is_left() {
     for (why, total_with_calls) in [("it seems to hang", 1), ("cannot listen on :5432", 2)] {
         let output = format!("Success\nThe proxy fails calls: {why}.");
-        let noted = CheckRow { output, ..check("db:1", "passing") };
+        let noted = CheckRow {
+            output,
+            ..check("db:1", "passing")
+        };
         let mut world = World::new();
         world.set_with_sidecar("n1", "db", "passing");
         world.set_with_sidecar("n2", "db", "passing");
@@ -157,7 +180,10 @@ fn a_service_that_calls_do_not_reach_stays_listed_when_its_own_calls_fail() {
     let mut world = World::new();
     world.fail_calls("web", "api").cause = FailureCause::ApplicationDown;
     world.fail_calls("api", "db");
-    world.expect(&["critical: Calls to api fail.", "critical: Calls to db fail."]);
+    world.expect(&[
+        "critical: Calls to api fail.",
+        "critical: Calls to db fail.",
+    ]);
 }
 
 #[test]
@@ -167,7 +193,11 @@ fn an_error_without_a_cause_is_not_a_response_if_the_service_speaks_tcp() {
     let pair = world.fail_calls("web", "api");
     (pair.cause, pair.is_tcp) = (FailureCause::ErrorResponses, true);
     let problems = world.diagnose().problems;
-    let causes = Vec::from_iter(problems.iter().filter_map(|found| found.cause.split(':').next()));
+    let causes = Vec::from_iter(
+        problems
+            .iter()
+            .filter_map(|found| found.cause.split(':').next()),
+    );
     let of_tcp = "its proxy cannot reach the application";
     assert_eq!(causes, [of_tcp, "the service responds with errors"]);
 }
@@ -177,7 +207,10 @@ fn only_a_critical_check_explains_failing_calls_and_keeps_their_cause() {
     let mut world = World::new();
     world.fail_calls("web", "db");
     world.set_instance("n1", "db", "warning");
-    world.expect(&["critical: Calls to db fail.", "warning: db: 1 of 1 instance does not pass."]);
+    world.expect(&[
+        "critical: Calls to db fail.",
+        "warning: db: 1 of 1 instance does not pass.",
+    ]);
     world.set_instance("n1", "db", "critical");
     let problem = world.expect(&["critical: db has no healthy instance."]);
     let calls = "no response in time: 9 of 10 calls from web failed in the last minute";
@@ -188,10 +221,17 @@ fn only_a_critical_check_explains_failing_calls_and_keeps_their_cause() {
 fn a_service_that_is_an_alias_of_a_failing_one_is_its_effect() {
     let mut world = World::new();
     let output = tribune_api::messages::alias_failing("answers", "it is critical");
-    let alias = CheckRow { kind: "alias".into(), output, ..check("front", "critical") };
+    let alias = CheckRow {
+        kind: "alias".into(),
+        output,
+        ..check("front", "critical")
+    };
     world.register("n1", Some(instance("front")), alias);
     world.expect(&["critical: front has no healthy instance."]);
-    let origin = CheckRow { name: "answers".into(), ..check("store", "critical") };
+    let origin = CheckRow {
+        name: "answers".into(),
+        ..check("store", "critical")
+    };
     world.register("n1", Some(instance("store")), origin);
     let problem = world.expect(&["critical: store has no healthy instance."]);
     assert_eq!(problem.affected.names, ["front"]);
@@ -201,14 +241,24 @@ fn a_service_that_is_an_alias_of_a_failing_one_is_its_effect() {
 fn an_alias_follows_the_check_of_its_own_node_if_several_have_the_name() {
     let mut world = World::new();
     for (node, service) in [("n1", "cache"), ("n2", "store")] {
-        let origin = CheckRow { name: "answers".into(), ..check(service, "critical") };
+        let origin = CheckRow {
+            name: "answers".into(),
+            ..check(service, "critical")
+        };
         world.register(node, Some(instance(service)), origin);
     }
     let output = tribune_api::messages::alias_failing("answers", "it is critical");
-    let alias = CheckRow { kind: "alias".into(), output, ..check("front", "critical") };
+    let alias = CheckRow {
+        kind: "alias".into(),
+        output,
+        ..check("front", "critical")
+    };
     world.register("n2", Some(instance("front")), alias);
     let problems = world.diagnose().problems;
-    let affected: Vec<_> = problems.iter().map(|problem| problem.affected.names.concat()).collect();
+    let affected: Vec<_> = problems
+        .iter()
+        .map(|problem| problem.affected.names.concat())
+        .collect();
     assert_eq!(affected, ["", "front"]);
 }
 
@@ -216,11 +266,27 @@ fn an_alias_follows_the_check_of_its_own_node_if_several_have_the_name() {
 fn calls_are_hidden_without_the_intentions_of_their_destination() {
     let mut world = World::new();
     world.fail_calls("web", "db");
-    let all = |resource, access| Rule { resource, is_prefix: true, name: String::new(), access };
-    assert_eq!(world.diagnose_by([all(Resource::Service, Access::Read)].into()).total, 1);
-    let rules = [all(Resource::Service, Access::Read), all(Resource::Intention, Access::Deny)];
+    let all = |resource, access| Rule {
+        resource,
+        is_prefix: true,
+        name: String::new(),
+        access,
+    };
+    assert_eq!(
+        world
+            .diagnose_by([all(Resource::Service, Access::Read)].into())
+            .total,
+        1
+    );
+    let rules = [
+        all(Resource::Service, Access::Read),
+        all(Resource::Intention, Access::Deny),
+    ];
     let diagnosis = world.diagnose_by(rules.into());
-    assert_eq!((diagnosis.total, diagnosis.unchecked[0].detail.as_str()), (0, "intention:read"));
+    assert_eq!(
+        (diagnosis.total, diagnosis.unchecked[0].detail.as_str()),
+        (0, "intention:read")
+    );
 }
 
 #[test]
@@ -230,7 +296,10 @@ fn removing_a_lost_node_does_not_hide_the_calls_that_still_fail() {
     world.set_node("n1", "serfHealth", "critical");
     world.fail_calls("web", "db");
     world.expect(&["critical: The node n1 is lost, with 1 instance."]);
-    let removal = Deregister { node: "n1".into(), ..Deregister::default() };
+    let removal = Deregister {
+        node: "n1".into(),
+        ..Deregister::default()
+    };
     world.write(Command::Catalog(CatalogCommand::Deregister(removal)));
     world.expect(&["critical: Calls to db fail."]);
 }
@@ -239,7 +308,11 @@ fn removing_a_lost_node_does_not_hide_the_calls_that_still_fail() {
 fn a_node_whose_token_is_refused_is_not_well() {
     let mut world = World::new();
     let name = "n1".to_owned();
-    world.agents = vec![RunningAgent { name, has_refused_token: true, ..RunningAgent::default() }];
+    world.agents = vec![RunningAgent {
+        name,
+        has_refused_token: true,
+        ..RunningAgent::default()
+    }];
     world.expect(&["critical: The catalog may be wrong about the node n1."]);
     assert_eq!(world.diagnose_with(&[(Resource::Node, "n2")]).total, 0);
 }
@@ -257,28 +330,46 @@ fn a_limited_token_learns_nothing_of_other_rows_and_is_told_so() {
     let missing = Vec::from_iter(diagnosis.unchecked.iter().map(|gap| gap.detail.as_str()));
     assert_eq!(
         missing,
-        ["intention:read", "key:read", "node:read", "operator:read", "service:read"]
+        [
+            "intention:read",
+            "key:read",
+            "node:read",
+            "operator:read",
+            "service:read"
+        ]
     );
 
     world.set_instance("n1", "web", "passing");
     world.set_node("n1", "disk", "critical");
     let json = serde_json::to_string(&world.diagnose_with(&readable)).unwrap();
-    assert!(json.contains("web") && !json.contains("secret") && !json.contains("hidden"), "{json}");
+    assert!(
+        json.contains("web") && !json.contains("secret") && !json.contains("hidden"),
+        "{json}"
+    );
 }
 
 #[test]
 fn blocked_routes_hide_their_problems() {
     let mut world = World::new();
     world.set_instance("n1", "web", "critical");
-    let audience = Audience { blocks_catalog: true, ..Audience::default() };
-    let diagnosis = world.diagnose_for(Viewer { audience, ..Viewer::unlimited() });
+    let audience = Audience {
+        blocks_catalog: true,
+        ..Audience::default()
+    };
+    let diagnosis = world.diagnose_for(Viewer {
+        audience,
+        ..Viewer::unlimited()
+    });
     assert_eq!(diagnosis.status, Verdict::Unknown);
     assert_eq!(diagnosis.unchecked[0].reason, UncheckedReason::Blocked);
 }
 
 #[test]
 fn a_command_is_safe_to_paste_or_absent() {
-    let audience = Audience { is_remote: true, ..Audience::default() };
+    let audience = Audience {
+        is_remote: true,
+        ..Audience::default()
+    };
     let long = "a".repeat(300);
     for (name, arguments) in [
         ("web", Some("web")),
@@ -289,7 +380,10 @@ fn a_command_is_safe_to_paste_or_absent() {
     ] {
         let mut world = World::new();
         world.set_instance("n1", name, "critical");
-        let diagnosis = world.diagnose_for(Viewer { audience, ..Viewer::unlimited() });
+        let diagnosis = world.diagnose_for(Viewer {
+            audience,
+            ..Viewer::unlimited()
+        });
         let expected = arguments.map(|name| format!("tribune why service -datacenter=east {name}"));
         assert_eq!(diagnosis.problems[0].command, expected.unwrap_or_default());
     }
@@ -314,15 +408,23 @@ fn an_agent_without_an_answer_is_never_well() {
     let cut_off = without_servers("east", "no server is known", Some(START_MS));
     assert_eq!(cut_off.problems[0].since, GoTime::from_unix_ms(START_MS));
     assert_eq!(lines(&cut_off), ["critical: This agent reaches no server."]);
-    assert_eq!(cut_off.unchecked[0].summary, "everything: no server answers");
-    assert_eq!(of_old_servers("east", &FailingRows::default(), None).status, Verdict::Unknown);
+    assert_eq!(
+        cut_off.unchecked[0].summary,
+        "everything: no server answers"
+    );
+    assert_eq!(
+        of_old_servers("east", &FailingRows::default(), None).status,
+        Verdict::Unknown
+    );
 }
 
 #[test]
 fn kinds_of_a_later_version_can_be_read() {
     let json = r#"{"Kind": "new-kind", "Severity": "critical", "NewField": 1}"#;
     assert_eq!(
-        serde_json::from_slice::<Problem>(json.as_bytes()).unwrap().kind,
+        serde_json::from_slice::<Problem>(json.as_bytes())
+            .unwrap()
+            .kind,
         ProblemKind::Other
     );
 }

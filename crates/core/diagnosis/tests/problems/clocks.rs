@@ -31,7 +31,12 @@ fn the_server_whose_clock_differs_from_most_is_reported_even_if_it_leads() {
         let mut world = world_with(offsets_s);
         let summary = format!("warning: The clock of the server {name} differs from the others.");
         assert_eq!(world.expect(&[&summary]).cause, cause);
-        assert!(world.diagnose_with(&[(Resource::Service, "")]).problems.is_empty());
+        assert!(
+            world
+                .diagnose_with(&[(Resource::Service, "")])
+                .problems
+                .is_empty()
+        );
     }
     world_with(&[0, 0, 0]).expect(&[]);
 }
@@ -48,7 +53,10 @@ fn no_problem_begins_in_the_future_after_a_clock_is_set_back() {
     world.now_ms += 3_600_000;
     world.diagnose();
     world.now_ms = super::START_MS;
-    assert_eq!(world.diagnose().problems[0].since, GoTime::from_unix_ms(super::START_MS));
+    assert_eq!(
+        world.diagnose().problems[0].since,
+        GoTime::from_unix_ms(super::START_MS)
+    );
 }
 
 #[test]

@@ -30,22 +30,35 @@ fn servers(count: usize, is_first_alive: bool) -> Vec<ServerHealth> {
 
 fn agent(name: &str) -> RunningAgent {
     let build = "2.1.0:v0.5.0:tribune".to_owned();
-    RunningAgent { name: name.to_owned(), build, ..RunningAgent::default() }
+    RunningAgent {
+        name: name.to_owned(),
+        build,
+        ..RunningAgent::default()
+    }
 }
 
 #[test]
 fn a_dead_server_is_not_listed_again_as_a_node_or_for_its_disk() {
     let mut world = World::new();
     world.leader.servers = Ok(servers(5, false));
-    world.agents = vec![RunningAgent { disk: Some(DiskFault::Stalled), ..agent("s1") }];
+    world.agents = vec![RunningAgent {
+        disk: Some(DiskFault::Stalled),
+        ..agent("s1")
+    }];
     let first = world.expect(&["warning: The server s1 is not healthy."]);
     world.set_instance("s1", "web", "passing");
     world.set_node("s1", "serfHealth", "critical");
     let second = world.expect(&["critical: The server s1 is not healthy."]);
-    assert_eq!((second.id, second.unavailable.names), (first.id, vec!["web".to_owned()]));
+    assert_eq!(
+        (second.id, second.unavailable.names),
+        (first.id, vec!["web".to_owned()])
+    );
 
     let diagnosis = world.diagnose_with(&[(Resource::Node, ""), (Resource::Service, "")]);
-    assert_eq!(lines(&diagnosis), ["critical: The node s1 is lost, with 1 instance."]);
+    assert_eq!(
+        lines(&diagnosis),
+        ["critical: The node s1 is lost, with 1 instance."]
+    );
 }
 
 #[test]
@@ -86,7 +99,10 @@ fn a_server_that_is_behind_is_listed_after_a_moment_unless_its_disk_is_the_cause
     world.now_ms += 4000;
     let problem = world.expect(&["critical: The server s1 is not healthy."]);
     assert_eq!(problem.cause, "it lacks the last 300 entries of the log");
-    world.agents = vec![RunningAgent { disk: Some(DiskFault::Full), ..agent("s1") }];
+    world.agents = vec![RunningAgent {
+        disk: Some(DiskFault::Full),
+        ..agent("s1")
+    }];
     world.expect(&["critical: The disk of the server s1 needs attention."]);
 }
 
@@ -96,14 +112,20 @@ fn what_the_leader_does_not_tell_is_not_well() {
     world.leader.calls = Err(UncheckedReason::OldServers);
     let diagnosis = world.diagnose();
     assert_eq!(diagnosis.status, Verdict::Unknown);
-    assert_eq!(diagnosis.unchecked[0].summary, "calls: a server runs an older release; upgrade it");
+    assert_eq!(
+        diagnosis.unchecked[0].summary,
+        "calls: a server runs an older release; upgrade it"
+    );
 
     world.leader = LeaderFacts::absent("2 of 3 servers do not answer".to_owned());
     world.expect(&[
         "critical: The servers have no leader, or this one cannot reach it, so writes fail.",
     ]);
     let areas = "services, nodes, proxies, calls, configuration, servers, backups, copies";
-    assert_eq!(world.diagnose().unchecked[0].summary, format!("{areas}: there is no leader"));
+    assert_eq!(
+        world.diagnose().unchecked[0].summary,
+        format!("{areas}: there is no leader")
+    );
 }
 
 #[test]
@@ -111,7 +133,13 @@ fn a_leader_that_stays_silent_is_a_problem() {
     let mut world = World::formed();
     let reason = UncheckedReason::LeaderSilent;
     let (servers, refusals, calls) = (Err(reason), Err(reason), Err(reason));
-    world.leader = LeaderFacts { absence: None, last_contact_ms: 100, servers, refusals, calls };
+    world.leader = LeaderFacts {
+        absence: None,
+        last_contact_ms: 100,
+        servers,
+        refusals,
+        calls,
+    };
     world.expect(&[]);
     // A busy leader answers too late, but still sends its heartbeats.
     world.now_ms += 10_000;
@@ -126,8 +154,14 @@ fn a_leader_that_stays_silent_is_a_problem() {
 }
 
 fn probe_west(world: &mut World, outcome: ProbeOutcome) {
-    let probe = Some(Probe { asked_at_ms: world.now_ms, outcome });
-    world.federation.others = vec![OtherDatacenter { name: "west".to_owned(), probe }];
+    let probe = Some(Probe {
+        asked_at_ms: world.now_ms,
+        outcome,
+    });
+    world.federation.others = vec![OtherDatacenter {
+        name: "west".to_owned(),
+        probe,
+    }];
 }
 
 fn failing_copy(subject: &str, since_ms: u64) -> CopyState {
@@ -146,7 +180,9 @@ fn a_dead_datacenter_is_listed_once_and_not_for_each_copy() {
     let mut world = World::new();
     probe_west(&mut world, ProbeOutcome::Answered);
     world.now_ms += 1000;
-    world.federation.copies = ["app/", "tokens"].map(|it| failing_copy(it, world.now_ms)).into();
+    world.federation.copies = ["app/", "tokens"]
+        .map(|it| failing_copy(it, world.now_ms))
+        .into();
     // The copies fail before the next question shows why.
     world.expect(&[]);
     probe_west(&mut world, ProbeOutcome::Silent);
@@ -174,16 +210,28 @@ fn calls_to_another_datacenter_are_not_blamed_on_the_local_service() {
 #[test]
 fn the_calls_of_envoy_are_not_checked() {
     let mut world = World::new();
-    world.agents = vec![agent("n1"), RunningAgent { has_envoy: true, ..agent("n2") }];
+    world.agents = vec![
+        agent("n1"),
+        RunningAgent {
+            has_envoy: true,
+            ..agent("n2")
+        },
+    ];
     let diagnosis = world.diagnose();
     assert_eq!(diagnosis.status, Verdict::Unknown);
-    assert_eq!(diagnosis.unchecked[0].summary, "calls: Envoy reports none, and runs on n2");
+    assert_eq!(
+        diagnosis.unchecked[0].summary,
+        "calls: Envoy reports none, and runs on n2"
+    );
 }
 
 #[test]
 fn other_datacenters_have_one_problem_each() {
     let mut world = World::new();
-    world.federation.others = vec![OtherDatacenter { name: "west".to_owned(), probe: None }];
+    world.federation.others = vec![OtherDatacenter {
+        name: "west".to_owned(),
+        probe: None,
+    }];
     assert_eq!(world.diagnose().status, Verdict::Unknown);
     probe_west(&mut world, ProbeOutcome::NoLeader);
     world.expect(&["warning: The datacenter west has no leader."]);
@@ -198,7 +246,10 @@ fn a_dispute_explains_the_copies_of_the_primary_but_not_rows_that_differ() {
     probe_west(&mut world, ProbeOutcome::Answered);
     world.federation.is_primary_disputed = true;
     let differences = Some("1 row differs".to_owned());
-    world.federation.copies = vec![CopyState { differences, ..failing_copy("tokens", START_MS) }];
+    world.federation.copies = vec![CopyState {
+        differences,
+        ..failing_copy("tokens", START_MS)
+    }];
     world.expect(&[
         "critical: The datacenters disagree about which is the primary.",
         "warning: Some copied rows differ from those in west.",
@@ -207,24 +258,50 @@ fn a_dispute_explains_the_copies_of_the_primary_but_not_rows_that_differ() {
 
 fn refusal(node: &str) -> HeldReport {
     let error = "the check failed".to_owned();
-    let sync = SyncStatus { prefix: "app/".to_owned(), error, ..SyncStatus::default() };
-    let report = NodeReport { node: node.into(), syncs: vec![sync], listeners: Vec::new() };
-    HeldReport { report: report.into(), age_ms: 0 }
+    let sync = SyncStatus {
+        prefix: "app/".to_owned(),
+        error,
+        ..SyncStatus::default()
+    };
+    let report = NodeReport {
+        node: node.into(),
+        syncs: vec![sync],
+        listeners: Vec::new(),
+    };
+    HeldReport {
+        report: report.into(),
+        age_ms: 0,
+    }
 }
 
 fn stop_a_rollout(world: &mut World, why: &str) {
     world.set_node("n1", "serfHealth", "passing");
-    world.write(Command::Push(PushCommand::Follow(vec![("n1".into(), ["app/".into()].into())])));
+    world.write(Command::Push(PushCommand::Follow(vec![(
+        "n1".into(),
+        ["app/".into()].into(),
+    )])));
     let row = KvRow::new(Tenancy(0), b"app/a", b"bad", 0, Lock::default(), Index(0)).into();
-    let plan = RolloutPlan { steps: vec![["n1".into()].into()], hold_ms: 0, timeout_ms: 1000 };
+    let plan = RolloutPlan {
+        steps: vec![["n1".into()].into()],
+        hold_ms: 0,
+        timeout_ms: 1000,
+    };
     world.write(Command::Push(PushCommand::Finish {
         id: world.store.at().0,
         prefix: "app/".into(),
         staged: 0,
-        edits: vec![Edit { row, is_delete: false, expected: None }],
+        edits: vec![Edit {
+            row,
+            is_delete: false,
+            expected: None,
+        }],
         plan: Some(plan.into()),
     }));
-    let stop = PushCommand::Stop { prefix: "app/".into(), id: None, why: why.to_owned() };
+    let stop = PushCommand::Stop {
+        prefix: "app/".into(),
+        id: None,
+        why: why.to_owned(),
+    };
     world.write(Command::Push(stop));
 }
 
@@ -246,7 +323,11 @@ fn one_bad_value_is_one_problem_for_all_nodes_and_for_its_rollout() {
 #[test]
 fn a_failed_rollout_is_listed_until_its_keys_change_or_an_hour_has_passed() {
     let write = |world: &mut World| {
-        let set = KvSet { key: "app/a".into(), value: "good".into(), flags: 0 };
+        let set = KvSet {
+            key: "app/a".into(),
+            value: "good".into(),
+            flags: 0,
+        };
         world.write(Command::Kv(KvCommand::Set(set)));
     };
     let repeat = |world: &mut World| stop_a_rollout(world, STOPPED_BY_HAND);
@@ -264,7 +345,10 @@ fn a_failed_rollout_is_listed_until_its_keys_change_or_an_hour_has_passed() {
 #[test]
 fn certificates_of_one_day_are_one_problem_that_turns_critical_on_that_day() {
     let mut world = World::new();
-    let ending = |name| RunningAgent { certificate_end: Some("2026-01-02".into()), ..agent(name) };
+    let ending = |name| RunningAgent {
+        certificate_end: Some("2026-01-02".into()),
+        ..agent(name)
+    };
     world.agents = vec![ending("n1"), ending("n2"), agent("n3")];
     world.expect(&["warning: A certificate of n1, n2 is valid until 2026-01-02."]);
     world.now_ms += DAY_MS;
@@ -324,13 +408,24 @@ fn a_root_is_a_problem_long_after_it_had_to_be_replaced() {
 #[test]
 fn a_backup_that_fails_is_not_also_late() {
     let mut world = World::new();
-    let schedule = Schedule { interval_ms: 60_000, since_ms: START_MS, ..Schedule::default() };
-    world.write(Command::Backup(BackupCommand::Schedule(Some(schedule.clone().into()))));
+    let schedule = Schedule {
+        interval_ms: 60_000,
+        since_ms: START_MS,
+        ..Schedule::default()
+    };
+    world.write(Command::Backup(BackupCommand::Schedule(Some(
+        schedule.clone().into(),
+    ))));
     world.expect(&[]);
     world.now_ms += 121_000;
     world.expect(&["warning: Backups are late."]);
-    let failed = Schedule { error: "no space".to_owned(), ..schedule };
-    world.write(Command::Backup(BackupCommand::Schedule(Some(failed.into()))));
+    let failed = Schedule {
+        error: "no space".to_owned(),
+        ..schedule
+    };
+    world.write(Command::Backup(BackupCommand::Schedule(Some(
+        failed.into(),
+    ))));
     world.expect(&["warning: The last backup failed."]);
 }
 
@@ -340,10 +435,16 @@ fn different_releases_are_one_problem_that_names_their_agents() {
     world.agents = vec![agent("n1"), agent("n2")];
     world.expect(&[]);
     for (name, build) in [("n3", "2.1.0:abc:v0.6.0:tribune"), ("n4", "1.22.0:def")] {
-        world.agents.push(RunningAgent { build: build.to_owned(), ..agent(name) });
+        world.agents.push(RunningAgent {
+            build: build.to_owned(),
+            ..agent(name)
+        });
     }
     let problem = world.expect(&["warning: The agents run 3 different releases."]);
-    assert_eq!(problem.cause, "Consul 1.22.0: n4; v0.5.0: n1, n2; v0.6.0 (abc): n3");
+    assert_eq!(
+        problem.cause,
+        "Consul 1.22.0: n4; v0.5.0: n1, n2; v0.6.0 (abc): n3"
+    );
 }
 
 #[test]
@@ -389,7 +490,10 @@ fn two_voters_or_fewer_than_expected_are_too_few() {
     ] {
         let mut world = World::formed();
         world.leader.servers = Ok(servers(voters + 1, true).split_off(1));
-        world.agents = vec![RunningAgent { expected_servers, ..agent("s2") }];
+        world.agents = vec![RunningAgent {
+            expected_servers,
+            ..agent("s2")
+        }];
         let expected = is_too_few.then_some("warning: The datacenter has too few servers.");
         world.expect(expected.as_slice());
         assert_eq!(world.diagnose_with(&[(Resource::Node, "")]).total, 0);
@@ -399,7 +503,13 @@ fn two_voters_or_fewer_than_expected_are_too_few() {
 #[test]
 fn a_client_agent_that_reaches_no_server_is_listed_while_there_is_a_leader() {
     let mut world = World::formed();
-    world.agents = vec![agent("n1"), RunningAgent { is_cut_off: true, ..agent("n2") }];
+    world.agents = vec![
+        agent("n1"),
+        RunningAgent {
+            is_cut_off: true,
+            ..agent("n2")
+        },
+    ];
     world.expect(&["critical: The node n2 is cut off, so the catalog may be wrong about it."]);
     assert_eq!(world.diagnose_with(&[(Resource::Node, "n1")]).total, 0);
     world.leader = LeaderFacts::absent("2 of 3 servers do not answer".to_owned());
@@ -411,7 +521,10 @@ fn a_client_agent_that_reaches_no_server_is_listed_while_there_is_a_leader() {
 #[test]
 fn a_new_server_that_answers_only_gossip_is_not_to_be_removed() {
     let mut world = World::new();
-    world.agents = vec![RunningAgent { is_server: true, ..agent("s2") }];
+    world.agents = vec![RunningAgent {
+        is_server: true,
+        ..agent("s2")
+    }];
     world.expect(&[]);
     world.set_node("s2", "serfHealth", "critical");
     let line = "critical: The node s2 is cut off, so the catalog may be wrong about it.";
@@ -423,7 +536,11 @@ fn a_new_server_that_answers_only_gossip_is_not_to_be_removed() {
 #[test]
 fn a_server_of_another_cluster_is_not_cut_off() {
     let mut world = World::new();
-    world.agents = vec![RunningAgent { is_server: true, is_of_other_cluster: true, ..agent("s2") }];
+    world.agents = vec![RunningAgent {
+        is_server: true,
+        is_of_other_cluster: true,
+        ..agent("s2")
+    }];
     world.set_node("s2", "serfHealth", "critical");
     world.expect(&[]);
 }
@@ -431,14 +548,20 @@ fn a_server_of_another_cluster_is_not_cut_off() {
 #[test]
 fn many_agents_that_are_cut_off_are_one_problem() {
     let mut world = World::formed();
-    let cut_off = |number| RunningAgent { is_cut_off: true, ..agent(&format!("n{number}")) };
+    let cut_off = |number| RunningAgent {
+        is_cut_off: true,
+        ..agent(&format!("n{number}"))
+    };
     world.agents = (0..4).map(cut_off).collect();
     assert_eq!(world.diagnose().total, 4);
     world.agents = (0..20).map(cut_off).collect();
     let line = "critical: At least 20 nodes are cut off, so the catalog may be wrong about them.";
     assert_eq!(world.expect(&[line]).id, "node-cut-off");
     let shown = world.diagnose_with(&[(Resource::Node, "n7")]);
-    assert_eq!((shown.total, &*shown.problems[0].id), (1, "node-cut-off/n7"));
+    assert_eq!(
+        (shown.total, &*shown.problems[0].id),
+        (1, "node-cut-off/n7")
+    );
 }
 
 #[test]
@@ -446,9 +569,21 @@ fn a_cluster_that_has_just_got_its_leader_may_still_lack_voters_and_clients() {
     let mut world = World::formed();
     let led = std::mem::replace(&mut world.leader, LeaderFacts::absent("none".to_owned()));
     assert_eq!(world.diagnose().total, 1);
-    world.leader = LeaderFacts { servers: Ok(servers(2, true).split_off(1)), ..led };
-    let server = RunningAgent { expected_servers: Some(3), ..agent("s2") };
-    world.agents = vec![server, RunningAgent { is_cut_off: true, ..agent("n1") }];
+    world.leader = LeaderFacts {
+        servers: Ok(servers(2, true).split_off(1)),
+        ..led
+    };
+    let server = RunningAgent {
+        expected_servers: Some(3),
+        ..agent("s2")
+    };
+    world.agents = vec![
+        server,
+        RunningAgent {
+            is_cut_off: true,
+            ..agent("n1")
+        },
+    ];
     world.expect(&[]);
     world.now_ms += 7000;
     assert_eq!(world.diagnose().total, 2);
@@ -460,5 +595,9 @@ fn a_silent_server_that_answers_gossip_may_be_behind_a_firewall() {
     world.leader.servers = Ok(servers(3, false));
     assert_eq!(world.diagnose().problems[0].cause, "it does not answer");
     world.agents = vec![agent("s1")];
-    assert!(world.diagnose().problems[0].cause.ends_with("check TLS and the firewall"));
+    assert!(
+        world.diagnose().problems[0]
+            .cause
+            .ends_with("check TLS and the firewall")
+    );
 }

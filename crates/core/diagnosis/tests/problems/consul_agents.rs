@@ -8,7 +8,13 @@ use super::World;
 fn add_server(world: &mut World, raft_id: u64, name: &str) {
     let node_id = format!("{raft_id:032}").parse().unwrap();
     let address = format!("10.0.0.{raft_id}:8300");
-    let server = ServerRow { raft_id, node_id, address, name: name.into(), ..ServerRow::default() };
+    let server = ServerRow {
+        raft_id,
+        node_id,
+        address,
+        name: name.into(),
+        ..ServerRow::default()
+    };
     world.write(Command::System(SystemCommand::PutServer(Box::new(server))));
 }
 
@@ -25,9 +31,16 @@ fn after_the_way_back_only_the_own_servers_are_listed_to_be_stopped() {
         world.consul.living_servers.insert("old1".to_owned());
         (world.consul.could_elect, world.consul.awaits_data) = (true, awaits_data);
         let problem = world.diagnose().problems.remove(0);
-        assert_eq!(problem.cause.contains("withdrawn"), mode == Mode::Withdrawn, "{problem:?}");
+        assert_eq!(
+            problem.cause.contains("withdrawn"),
+            mode == Mode::Withdrawn,
+            "{problem:?}"
+        );
         assert_eq!(problem.next_step.contains("stop"), may_stop, "{problem:?}");
-        assert_eq!(problem.nodes.names, [if may_stop { "new1" } else { "old1" }]);
+        assert_eq!(
+            problem.nodes.names,
+            [if may_stop { "new1" } else { "old1" }]
+        );
         assert_eq!(world.diagnose_with(&[]).problems[0].nodes.count, 0);
     }
 }
@@ -45,8 +58,15 @@ fn a_lost_node_has_a_command_only_while_the_catalog_can_change() {
         world.write(Command::System(SystemCommand::Mode(mode)));
         world.consul.could_elect = could_elect;
         let lost = world.diagnose().problems.pop().unwrap();
-        assert_eq!((lost.id.as_str(), lost.command.as_str()), ("node-lost/n1", command));
-        assert_eq!(lost.next_step.contains("standby"), command.is_empty(), "{lost:?}");
+        assert_eq!(
+            (lost.id.as_str(), lost.command.as_str()),
+            ("node-lost/n1", command)
+        );
+        assert_eq!(
+            lost.next_step.contains("standby"),
+            command.is_empty(),
+            "{lost:?}"
+        );
     }
 }
 
@@ -62,7 +82,13 @@ fn a_standby_is_critical_once_no_cluster_serves() {
     assert_eq!(for_others[0].cause, cause);
     world.consul.living_servers.clear();
     let problem = world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
-    assert!(problem.cause.ends_with("`tribune operator mode -set=serving`"), "{}", problem.cause);
+    assert!(
+        problem
+            .cause
+            .ends_with("`tribune operator mode -set=serving`"),
+        "{}",
+        problem.cause
+    );
     world.consul.has_failed_servers = true;
     let problem = world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
     assert!(problem.cause.ends_with("start them"), "{}", problem.cause);
@@ -70,15 +96,21 @@ fn a_standby_is_critical_once_no_cluster_serves() {
 
 #[test]
 fn only_a_standby_without_data_is_told_to_restore_a_backup() {
-    for (mode, awaits_data) in
-        [(Mode::Withdrawn, true), (Mode::Withdrawn, false), (Mode::Standby, false)]
-    {
+    for (mode, awaits_data) in [
+        (Mode::Withdrawn, true),
+        (Mode::Withdrawn, false),
+        (Mode::Standby, false),
+    ] {
         let mut world = World::formed();
         world.write(Command::System(SystemCommand::Mode(mode)));
         world.consul.awaits_data = awaits_data;
         let problem =
             world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
-        assert_eq!(problem.next_step.contains("restore a backup"), awaits_data, "{problem:?}");
+        assert_eq!(
+            problem.next_step.contains("restore a backup"),
+            awaits_data,
+            "{problem:?}"
+        );
         assert!(!problem.cause.contains("restore"), "{problem:?}");
     }
 }

@@ -5,12 +5,20 @@ use tribune_mesh_model::intention::Verdict;
 use super::*;
 
 fn denied_calls(source: &str) -> DeniedCalls {
-    DeniedCalls { source: source.to_owned(), destination: "db".to_owned(), allowed: 0, denied: 10 }
+    DeniedCalls {
+        source: source.to_owned(),
+        destination: "db".to_owned(),
+        allowed: 0,
+        denied: 10,
+    }
 }
 
 fn world_with(denied: Vec<DeniedCalls>) -> World {
     let mut world = World::new();
-    world.leader.calls = Ok(TroubledCalls { failing: Vec::new(), denied });
+    world.leader.calls = Ok(TroubledCalls {
+        failing: Vec::new(),
+        denied,
+    });
     world.decision.verdict = Verdict::Deny;
     world
 }
@@ -27,21 +35,35 @@ fn denials_are_a_problem_while_nearly_no_call_can_pass() {
         (Verdict::ByRequest, 11, 89, false),
         (Verdict::ByRequest, 10, 90, true),
     ] {
-        let pair = DeniedCalls { allowed, denied, ..denied_calls("web") };
+        let pair = DeniedCalls {
+            allowed,
+            denied,
+            ..denied_calls("web")
+        };
         let mut world = world_with(vec![pair.clone()]);
         world.decision.verdict = verdict;
-        assert_eq!(world.diagnose().total, usize::from(is_problem), "{verdict:?} {pair:?}");
+        assert_eq!(
+            world.diagnose().total,
+            usize::from(is_problem),
+            "{verdict:?} {pair:?}"
+        );
     }
 }
 
 #[test]
 fn the_denied_callers_of_a_service_are_one_warning() {
-    let busiest = DeniedCalls { denied: 20, ..denied_calls("api") };
+    let busiest = DeniedCalls {
+        denied: 20,
+        ..denied_calls("api")
+    };
     let mut world = world_with(vec![busiest, denied_calls("web")]);
     world.decision.has_intention = false;
     let problem = world.expect(&["warning: Calls from api, web to db are denied."]);
     let cause = "no intention allows them: 20 calls from api were denied in the last minute";
-    assert_eq!((&*problem.cause, &*problem.command), (cause, "tribune why connection api db"));
+    assert_eq!(
+        (&*problem.cause, &*problem.command),
+        (cause, "tribune why connection api db")
+    );
 }
 
 #[test]
@@ -52,11 +74,30 @@ fn denials_need_both_services_and_the_intentions_of_the_destination() {
     assert!(!serde_json::to_string(&shown).unwrap().contains("secret"));
     assert_eq!(world.diagnose_with(&[(Resource::Service, "web")]).total, 0);
 
-    let all = |resource, access| Rule { resource, is_prefix: true, name: String::new(), access };
-    let rules = [all(Resource::Service, Access::Read), all(Resource::Intention, Access::Deny)];
+    let all = |resource, access| Rule {
+        resource,
+        is_prefix: true,
+        name: String::new(),
+        access,
+    };
+    let rules = [
+        all(Resource::Service, Access::Read),
+        all(Resource::Intention, Access::Deny),
+    ];
     assert_eq!(world.diagnose_by(rules.into()).total, 0);
-    let audience = Audience { blocks_calls: true, ..Audience::default() };
-    assert_eq!(world.diagnose_for(Viewer { audience, ..Viewer::unlimited() }).total, 0);
+    let audience = Audience {
+        blocks_calls: true,
+        ..Audience::default()
+    };
+    assert_eq!(
+        world
+            .diagnose_for(Viewer {
+                audience,
+                ..Viewer::unlimited()
+            })
+            .total,
+        0
+    );
 }
 
 #[test]
@@ -66,7 +107,10 @@ fn the_first_denial_that_a_new_leader_sees_does_not_end_the_problem() {
     world.change_leader();
     assert_eq!(world.diagnose().total, 1);
     for (verdict, total) in [(Verdict::Deny, 1), (Verdict::Allow, 0)] {
-        let first = DeniedCalls { denied: 1, ..denied_calls("web") };
+        let first = DeniedCalls {
+            denied: 1,
+            ..denied_calls("web")
+        };
         world.decision.verdict = verdict;
         world.leader.calls.as_mut().unwrap().denied = vec![first];
         assert_eq!(world.diagnose().total, total);
@@ -95,6 +139,10 @@ fn a_denied_tcp_connection_that_seems_to_break_is_no_failure() {
         world.decision.verdict = verdict;
         let pair = world.fail_calls("web", "db");
         (pair.is_tcp, pair.cause) = (is_tcp, cause);
-        assert_eq!(world.diagnose().total, total, "{is_tcp} {cause:?} {verdict:?}");
+        assert_eq!(
+            world.diagnose().total,
+            total,
+            "{is_tcp} {cause:?} {verdict:?}"
+        );
     }
 }

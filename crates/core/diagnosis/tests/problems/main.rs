@@ -59,7 +59,10 @@ impl World {
             now_ms: START_MS,
             store: Store::default(),
             leader,
-            decision: Decision { verdict: intention::Verdict::Allow, has_intention: true },
+            decision: Decision {
+                verdict: intention::Verdict::Allow,
+                has_intention: true,
+            },
             agents: Vec::new(),
             federation: FederationFacts::default(),
             consul: ConsulFacts::default(),
@@ -72,7 +75,10 @@ impl World {
     }
 
     fn write(&mut self, command: Command) -> Outcome {
-        let stamp = Stamp { wall_ms: self.now_ms, ..Stamp::default() };
+        let stamp = Stamp {
+            wall_ms: self.now_ms,
+            ..Stamp::default()
+        };
         let at = LogIndex(self.store.at().0 + 1);
         let outcome = self.store.apply(&Entry { at, stamp, command }).outcome;
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
@@ -80,10 +86,25 @@ impl World {
     }
 
     fn register(&mut self, node: &str, service: Option<ServiceRow>, check: CheckRow) {
-        let node = NodeRow { node: node.into(), address: "10.0.0.1".into(), ..NodeRow::default() };
-        let service_id = service.as_ref().map(|row| row.id.clone()).unwrap_or_default();
-        let checks = vec![CheckRow { service_id, ..check }];
-        let register = Register { node, skip_node_update: false, service, checks };
+        let node = NodeRow {
+            node: node.into(),
+            address: "10.0.0.1".into(),
+            ..NodeRow::default()
+        };
+        let service_id = service
+            .as_ref()
+            .map(|row| row.id.clone())
+            .unwrap_or_default();
+        let checks = vec![CheckRow {
+            service_id,
+            ..check
+        }];
+        let register = Register {
+            node,
+            skip_node_update: false,
+            service,
+            checks,
+        };
         self.write(Command::Catalog(CatalogCommand::Register(register.into())));
     }
 
@@ -99,8 +120,15 @@ impl World {
     /// The same with a sidecar that listens, and whose second check repeats that of the instance.
     fn set_with_sidecar(&mut self, node: &str, service: &str, status: &str) {
         self.set_instance(node, service, status);
-        self.register(node, Some(sidecar(service)), check(&format!("{service}:1"), "passing"));
-        let alias = CheckRow { kind: "alias".into(), ..check(&format!("{service}:2"), status) };
+        self.register(
+            node,
+            Some(sidecar(service)),
+            check(&format!("{service}:1"), "passing"),
+        );
+        let alias = CheckRow {
+            kind: "alias".into(),
+            ..check(&format!("{service}:2"), status)
+        };
         self.register(node, Some(sidecar(service)), alias);
     }
 
@@ -135,8 +163,13 @@ impl World {
 
     fn diagnose_for(&mut self, viewer: Viewer<'_>) -> Diagnosis {
         let view = self.store.view();
-        let (mut leader, terms) =
-            (self.leader.clone(), Terms { before: self.term, after: self.term });
+        let (mut leader, terms) = (
+            self.leader.clone(),
+            Terms {
+                before: self.term,
+                after: self.term,
+            },
+        );
         self.handover.complete(&mut leader, terms, self.now_ms);
         let calls = leader.calls.clone().unwrap_or_default();
         let failing = calls.failing.iter().map(FailingCalls::pair);
@@ -159,7 +192,10 @@ impl World {
         let json = serde_json::to_string(&diagnosis).unwrap();
         assert_eq!(Diagnosis::from_json(json.as_bytes()).unwrap(), diagnosis);
         for problem in &diagnosis.problems {
-            assert!(!problem.cause.is_empty() && !problem.next_step.is_empty(), "{problem:?}");
+            assert!(
+                !problem.cause.is_empty() && !problem.next_step.is_empty(),
+                "{problem:?}"
+            );
             assert!(problem.since.0.is_some(), "{problem:?}");
         }
         diagnosis
@@ -181,11 +217,20 @@ impl World {
     }
 
     fn diagnose_by(&mut self, rules: Arc<[Rule]>) -> Diagnosis {
-        let policies = vec![NamedRules { name: "policy".into(), rules }];
-        let rules = TokenRules { policies, ..TokenRules::none(false) };
+        let policies = vec![NamedRules {
+            name: "policy".into(),
+            rules,
+        }];
+        let rules = TokenRules {
+            policies,
+            ..TokenRules::none(false)
+        };
         let rights: Rights =
             Resolver::new(AclSettings::default()).compile(&Caller::Anonymous, rules);
-        self.diagnose_for(Viewer { rights: &rights, audience: Audience::default() })
+        self.diagnose_for(Viewer {
+            rights: &rights,
+            audience: Audience::default(),
+        })
     }
 
     /// Asserts the severity and the summary of each problem, and returns the first one.
@@ -204,11 +249,20 @@ fn lines(diagnosis: &Diagnosis) -> Vec<String> {
 
 fn check(id: &str, status: &str) -> CheckRow {
     let output = format!("it is {status}");
-    CheckRow { id: id.into(), status: status.into(), output, ..CheckRow::default() }
+    CheckRow {
+        id: id.into(),
+        status: status.into(),
+        output,
+        ..CheckRow::default()
+    }
 }
 
 fn instance(service: &str) -> ServiceRow {
-    ServiceRow { id: service.into(), service: service.into(), ..ServiceRow::default() }
+    ServiceRow {
+        id: service.into(),
+        service: service.into(),
+        ..ServiceRow::default()
+    }
 }
 
 fn sidecar(service: &str) -> ServiceRow {

@@ -13,7 +13,10 @@ fn a_root_that_is_kept_for_a_silent_datacenter_is_reported_to_operators() {
     world.federation.awaited_by_ca = vec!["west".to_owned()];
     let west = |outcome| OtherDatacenter {
         name: "west".to_owned(),
-        probe: Some(Probe { asked_at_ms: super::START_MS, outcome }),
+        probe: Some(Probe {
+            asked_at_ms: super::START_MS,
+            outcome,
+        }),
     };
     world.federation.others = vec![west(ProbeOutcome::Answered)];
     world.expect(&[]);
@@ -25,5 +28,10 @@ fn a_root_that_is_kept_for_a_silent_datacenter_is_reported_to_operators() {
     world.federation.others.clear();
     let problem = world.expect(&[KEPT]);
     assert_eq!(problem.command, "tribune operator remove-datacenter west");
-    assert!(world.diagnose_with(&[(Resource::Service, "")]).problems.is_empty());
+    assert!(
+        world
+            .diagnose_with(&[(Resource::Service, "")])
+            .problems
+            .is_empty()
+    );
 }

@@ -10,10 +10,20 @@ use tribune_state::{Refusal, Restore};
 use super::*;
 
 fn look_up(copy: &mut Datacenter, source: &Datacenter, number: u8) {
-    let query = CopyQuery { scope: CopyScope::Access, after: None, detail: CopyDetail::Position };
+    let query = CopyQuery {
+        scope: CopyScope::Access,
+        after: None,
+        detail: CopyDetail::Position,
+    };
     let mut answer = source.answer(query);
-    answer.rows.extend(source.view.copied_row(&RowId::acl(AclKind::Token, &id(number))));
-    let Lookup::Store(command) = token_lookup::step(copy.site(), &answer) else { panic!() };
+    answer.rows.extend(
+        source
+            .view
+            .copied_row(&RowId::acl(AclKind::Token, &id(number))),
+    );
+    let Lookup::Store(command) = token_lookup::step(copy.site(), &answer) else {
+        panic!()
+    };
     copy.write_all(vec![command]);
 }
 
@@ -29,12 +39,24 @@ fn a_source_sends_only_its_changes_and_the_copy_refuses_writes() {
     let (mut east, mut west) = pair();
     east.revoke(1);
     east.create(token(3));
-    let answer =
-        east.answer(tribune_federation::promotion::query(west.site(), &CopyScope::Access, "east"));
-    assert_eq!((answer.is_complete, answer.rows.len(), answer.deleted.len()), (false, 1, 1));
+    let answer = east.answer(tribune_federation::promotion::query(
+        west.site(),
+        &CopyScope::Access,
+        "east",
+    ));
+    assert_eq!(
+        (answer.is_complete, answer.rows.len(), answer.deleted.len()),
+        (false, 1, 1)
+    );
     west.copy(&east);
-    assert_eq!((west.has_token(1), west.has_token(3), west.conflicts()), (false, true, vec![]));
-    assert_eq!(west.revoke(3), Outcome::Refused(Refusal::NotOwner("east".to_owned())));
+    assert_eq!(
+        (west.has_token(1), west.has_token(3), west.conflicts()),
+        (false, true, vec![])
+    );
+    assert_eq!(
+        west.revoke(3),
+        Outcome::Refused(Refusal::NotOwner("east".to_owned()))
+    );
 }
 
 #[test]
@@ -53,8 +75,19 @@ fn a_row_that_loses_its_name_to_the_source_stays_under_another() {
     let (east, mut north) = (pair().0, Datacenter::new("north", 3));
     north.create(role(3, "ops"));
     north.copy(&east);
-    assert_eq!(north.view.acl().named(AclKind::Role, "ops").unwrap().id, id(2));
-    assert_eq!(north.view.acl().named(AclKind::Role, "ops-kept-00000103").unwrap().id, id(3));
+    assert_eq!(
+        north.view.acl().named(AclKind::Role, "ops").unwrap().id,
+        id(2)
+    );
+    assert_eq!(
+        north
+            .view
+            .acl()
+            .named(AclKind::Role, "ops-kept-00000103")
+            .unwrap()
+            .id,
+        id(3)
+    );
     assert_eq!(north.conflicts(), [OnlyHere]);
 }
 
@@ -77,30 +110,48 @@ fn a_restored_source_takes_nothing_back() {
     assert_eq!((west.has_token(1), west.has_token(3)), (false, true));
     assert_eq!(west.description(AclKind::Role, 2), "new");
     assert_eq!(west.conflicts().len(), 3);
-    assert!([Differs, OnlyHere, OnlyThere].iter().all(|kind| west.conflicts().contains(kind)));
+    assert!(
+        [Differs, OnlyHere, OnlyThere]
+            .iter()
+            .all(|kind| west.conflicts().contains(kind))
+    );
 
     east.describe(token(1), "changed");
     east.describe(role(2, "ops"), "newer");
     east.revoke(3);
     west.copy(&east);
     assert_eq!((west.has_token(1), west.has_token(3)), (false, false));
-    assert_eq!((west.description(AclKind::Role, 2), west.conflicts()), ("newer", vec![OnlyThere]));
+    assert_eq!(
+        (west.description(AclKind::Role, 2), west.conflicts()),
+        ("newer", vec![OnlyThere])
+    );
 }
 
 #[test]
 fn a_settlement_makes_both_equal_in_either_direction() {
     for keep in [Side::Copy, Side::Source] {
         let (mut east, mut west) = after_restore();
-        let settlement = Settlement { keep, names: Vec::new() };
+        let settlement = Settlement {
+            keep,
+            names: Vec::new(),
+        };
         let chosen = settle::choose(west.site(), &Rights::All, &settlement).unwrap();
         if keep == Side::Copy {
             east.write_all(settle::for_source(west.site(), &CopyScope::Access, &chosen));
         }
-        west.write_all(settle::for_copy(west.site(), &CopyScope::Access, &chosen, keep));
+        west.write_all(settle::for_copy(
+            west.site(),
+            &CopyScope::Access,
+            &chosen,
+            keep,
+        ));
         west.copy(&east);
         for side in [&east, &west] {
             let expected = (keep == Side::Source, keep == Side::Copy, vec![]);
-            assert_eq!((side.has_token(1), side.has_token(3), side.conflicts()), expected);
+            assert_eq!(
+                (side.has_token(1), side.has_token(3), side.conflicts()),
+                expected
+            );
         }
     }
 }
@@ -113,7 +164,10 @@ fn a_restored_copy_gets_the_revocations_since_its_backup() {
     west.copy(&east);
     west.restore(&backup);
     let lineage = |it: &Datacenter| it.view.copied_row(&RowId::acl(AclKind::Token, &id(1)));
-    assert_eq!(lineage(&west).unwrap().version, lineage(&backup).unwrap().version);
+    assert_eq!(
+        lineage(&west).unwrap().version,
+        lineage(&backup).unwrap().version
+    );
     west.copy(&east);
     assert_eq!((west.has_token(1), west.conflicts()), (false, vec![]));
 }
@@ -126,7 +180,10 @@ fn a_snapshot_has_the_lineage_and_the_conflicts() {
         view.records().for_each(|record| record.put(&mut bytes));
         restart.load(&bytes).unwrap();
         let loaded = restart.finish().unwrap().view();
-        assert_eq!(format!("{:?}", loaded.copies()), format!("{:?}", view.copies()));
+        assert_eq!(
+            format!("{:?}", loaded.copies()),
+            format!("{:?}", view.copies())
+        );
     }
 }
 
@@ -148,7 +205,10 @@ fn of_two_changes_the_source_wins_and_the_other_is_named() {
     east.describe(role(2, "ops"), "east");
     west.describe(role(2, "ops"), "west");
     east.copy(&west);
-    assert_eq!((east.description(AclKind::Role, 2), east.conflicts()), ("west", vec![Replaced]));
+    assert_eq!(
+        (east.description(AclKind::Role, 2), east.conflicts()),
+        ("west", vec![Replaced])
+    );
 }
 
 #[test]
@@ -170,7 +230,10 @@ fn a_primary_with_some_of_the_tokens_deletes_none_of_the_others() {
     let mut north = without_token_replication(&east);
     north.obey("north");
     west.copy(&north);
-    assert_eq!((west.has_token(1), west.conflicts()), (true, vec![OnlyHere]));
+    assert_eq!(
+        (west.has_token(1), west.conflicts()),
+        (true, vec![OnlyHere])
+    );
 }
 
 #[test]
@@ -196,8 +259,16 @@ fn a_row_that_both_have_renamed_is_settled_by_the_name_in_the_list() {
     west.describe(role(2, "west-ops"), "");
     east.copy(&west);
     let listed = tribune_federation::differences::list(&east.view, &Rights::All, &|_| true).rows;
-    let settlement = Settlement { keep: Side::Copy, names: vec![listed[0].name.clone()] };
-    assert_eq!(settle::choose(east.site(), &Rights::All, &settlement).unwrap().len(), 1);
+    let settlement = Settlement {
+        keep: Side::Copy,
+        names: vec![listed[0].name.clone()],
+    };
+    assert_eq!(
+        settle::choose(east.site(), &Rights::All, &settlement)
+            .unwrap()
+            .len(),
+        1
+    );
 }
 
 #[test]
@@ -208,9 +279,15 @@ fn a_revocation_arrives_although_a_third_datacenter_has_passed_on_its_lineage() 
     east.revoke(3);
     west.copy(&east);
     north.copy(&west);
-    assert_eq!((north.has_token(3), north.conflicts()), (true, vec![OnlyHere]));
+    assert_eq!(
+        (north.has_token(3), north.conflicts()),
+        (true, vec![OnlyHere])
+    );
     north.copy(&east);
-    assert_eq!((north.has_token(3), north.conflicts()), (false, vec![Replaced]));
+    assert_eq!(
+        (north.has_token(3), north.conflicts()),
+        (false, vec![Replaced])
+    );
 }
 
 #[test]
@@ -218,10 +295,20 @@ fn a_lookup_waits_for_a_stream_that_is_not_arranged_yet() {
     let (east, mut west) = (pair().0, Datacenter::new("west", 2));
     west.settings.primary = "east".to_owned();
     let detail = CopyDetail::All;
-    let mut answer = east.answer(CopyQuery { scope: CopyScope::Access, after: None, detail });
-    assert!(matches!(token_lookup::step(west.site(), &answer), Lookup::Wait));
+    let mut answer = east.answer(CopyQuery {
+        scope: CopyScope::Access,
+        after: None,
+        detail,
+    });
+    assert!(matches!(
+        token_lookup::step(west.site(), &answer),
+        Lookup::Wait
+    ));
     answer.rows.clear();
-    assert!(matches!(token_lookup::step(west.site(), &answer), Lookup::Done));
+    assert!(matches!(
+        token_lookup::step(west.site(), &answer),
+        Lookup::Done
+    ));
 }
 
 #[test]
@@ -229,15 +316,32 @@ fn rows_that_a_promoted_datacenter_had_dropped_stay_named_in_another_copy() {
     let (east, mut west) = after_restore();
     let mut north = west.clone();
     north.settings.datacenter = "north".to_owned();
-    let settlement = Settlement { keep: Side::Source, names: Vec::new() };
+    let settlement = Settlement {
+        keep: Side::Source,
+        names: Vec::new(),
+    };
     let chosen = settle::choose(west.site(), &Rights::All, &settlement).unwrap();
-    west.write_all(settle::for_copy(west.site(), &CopyScope::Access, &chosen, Side::Source));
+    west.write_all(settle::for_copy(
+        west.site(),
+        &CopyScope::Access,
+        &chosen,
+        Side::Source,
+    ));
     west.copy(&east);
     promote(&mut west);
     north.copy(&west);
-    let kind =
-        |kind, number| north.view.copies().conflict(&RowId::acl(kind, &id(number))).unwrap().kind;
-    assert_eq!([kind(AclKind::Token, 3), kind(AclKind::Role, 2)], [Replaced; 2]);
+    let kind = |kind, number| {
+        north
+            .view
+            .copies()
+            .conflict(&RowId::acl(kind, &id(number)))
+            .unwrap()
+            .kind
+    };
+    assert_eq!(
+        [kind(AclKind::Token, 3), kind(AclKind::Role, 2)],
+        [Replaced; 2]
+    );
 }
 
 #[test]
@@ -259,15 +363,31 @@ fn a_copy_that_has_missed_a_lost_write_is_not_kept_as_a_whole() {
         east.restore(&backup);
         west.copy(&east);
         north.copy(&east);
-        let (scope, chosen) = (CopyScope::Access, [RowId::acl(AclKind::Role, &id(2))].into());
+        let (scope, chosen) = (
+            CopyScope::Access,
+            [RowId::acl(AclKind::Role, &id(2))].into(),
+        );
         let check = |own: &Datacenter, peer: &Datacenter| {
-            let query =
-                CopyQuery { scope: scope.clone(), after: None, detail: CopyDetail::Position };
-            settle::check_peer(own.site(), (&scope, &chosen), ("peer", &peer.answer(query).head))
+            let query = CopyQuery {
+                scope: scope.clone(),
+                after: None,
+                detail: CopyDetail::Position,
+            };
+            settle::check_peer(
+                own.site(),
+                (&scope, &chosen),
+                ("peer", &peer.answer(query).head),
+            )
         };
         assert_eq!(check(&west, &north), Ok(()));
-        assert_eq!(check(&north, &west), Err(SettleError::Behind("peer".into())));
-        let all = Settlement { keep: Side::Copy, names: vec!["*".to_owned()] };
+        assert_eq!(
+            check(&north, &west),
+            Err(SettleError::Behind("peer".into()))
+        );
+        let all = Settlement {
+            keep: Side::Copy,
+            names: vec!["*".to_owned()],
+        };
         assert_eq!(settle::choose(north.site(), &Rights::All, &all), Ok(chosen));
     }
 }
@@ -276,8 +396,14 @@ fn a_copy_that_has_missed_a_lost_write_is_not_kept_as_a_whole() {
 fn a_token_is_not_kept_without_its_role() {
     let (mut east, mut west) = pair();
     let (backup, mut holder) = (east.clone(), token(3));
-    let Details::Token(details) = &mut holder.details else { panic!() };
-    details.grants.push(Grant::Link { kind: AclKind::Role, id: id(4), name: String::new() });
+    let Details::Token(details) = &mut holder.details else {
+        panic!()
+    };
+    details.grants.push(Grant::Link {
+        kind: AclKind::Role,
+        id: id(4),
+        name: String::new(),
+    });
     east.create(role(4, "denies"));
     east.create(holder);
     west.copy(&east);
@@ -286,10 +412,15 @@ fn a_token_is_not_kept_without_its_role() {
     let [token, role] =
         [(AclKind::Token, 3), (AclKind::Role, 4)].map(|(kind, n)| RowId::acl(kind, &id(n)));
     let refusal = settle::check_links(west.site(), &[token.clone()].into()).unwrap_err();
-    assert!(refusal.to_string().ends_with("as well: role/denies"), "{refusal}");
+    assert!(
+        refusal.to_string().ends_with("as well: role/denies"),
+        "{refusal}"
+    );
     let refusal = settle::check_users(west.site(), &[role.clone()].into()).unwrap_err();
     assert!(
-        refusal.to_string().starts_with("role/denies may deny something to token/"),
+        refusal
+            .to_string()
+            .starts_with("role/denies may deny something to token/"),
         "{refusal}"
     );
     let both = [token, role].into();
@@ -298,8 +429,15 @@ fn a_token_is_not_kept_without_its_role() {
 }
 
 fn role_with_policy(policy: &str) -> AclRow {
-    let link = Grant::Link { kind: AclKind::Policy, id: policy.to_owned(), name: String::new() };
-    AclRow { details: Details::Role(vec![link]), ..role(2, "ops") }
+    let link = Grant::Link {
+        kind: AclKind::Policy,
+        id: policy.to_owned(),
+        name: String::new(),
+    };
+    AclRow {
+        details: Details::Role(vec![link]),
+        ..role(2, "ops")
+    }
 }
 
 #[test]
@@ -313,15 +451,29 @@ fn a_version_that_a_promoted_copy_has_replaced_is_not_kept_without_its_name() {
     east.restore(&backup);
     west.copy(&east);
     north.copy(&east);
-    let (scope, chosen) = (CopyScope::Access, [RowId::acl(AclKind::Role, &id(2))].into());
+    let (scope, chosen) = (
+        CopyScope::Access,
+        [RowId::acl(AclKind::Role, &id(2))].into(),
+    );
     let check = |own: &Datacenter, source: &Datacenter| {
-        let query = CopyQuery { scope: scope.clone(), after: None, detail: CopyDetail::Position };
-        settle::check_source(own.site(), (&scope, &chosen), ("it", &source.answer(query).head))
+        let query = CopyQuery {
+            scope: scope.clone(),
+            after: None,
+            detail: CopyDetail::Position,
+        };
+        settle::check_source(
+            own.site(),
+            (&scope, &chosen),
+            ("it", &source.answer(query).head),
+        )
     };
     assert_eq!(check(&north, &east), Ok(()));
     promote(&mut west);
     north.copy(&west);
-    assert_eq!(check(&north, &west), Err(SettleError::Superseded("it".into(), "role/ops".into())));
+    assert_eq!(
+        check(&north, &west),
+        Err(SettleError::Superseded("it".into(), "role/ops".into()))
+    );
 }
 
 #[test]
@@ -336,9 +488,22 @@ fn a_new_description_does_not_bring_back_the_permissions_of_a_backup() {
     west.copy(&east);
     east.describe(wide, "edited");
     west.copy(&east);
-    assert!(west.view.acl().get(AclKind::Role, &id(2)).unwrap().grants().is_empty());
+    assert!(
+        west.view
+            .acl()
+            .get(AclKind::Role, &id(2))
+            .unwrap()
+            .grants()
+            .is_empty()
+    );
     assert_eq!(west.conflicts(), [ConflictKind::Differs]);
-    east.describe(role_with_policy(tribune_state::acl::templates::READ_ONLY_ID), "edited");
+    east.describe(
+        role_with_policy(tribune_state::acl::templates::READ_ONLY_ID),
+        "edited",
+    );
     west.copy(&east);
-    assert_eq!((west.description(AclKind::Role, 2), west.conflicts()), ("edited", vec![]));
+    assert_eq!(
+        (west.description(AclKind::Role, 2), west.conflicts()),
+        ("edited", vec![])
+    );
 }

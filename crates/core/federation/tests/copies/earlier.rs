@@ -18,13 +18,26 @@ use tribune_state::{Index, Tenancy};
 use super::*;
 
 fn old_pair() -> (Datacenter, Datacenter) {
-    (Datacenter::at_level("east", 1, LEVEL_MESH), Datacenter::at_level("west", 2, LEVEL_MESH))
+    (
+        Datacenter::at_level("east", 1, LEVEL_MESH),
+        Datacenter::at_level("west", 2, LEVEL_MESH),
+    )
 }
 
 fn rows(source: &Datacenter) -> EarlierRows {
-    let rows = source.view.acl().all().cloned().map(CopiedRow::Acl).collect();
+    let rows = source
+        .view
+        .acl()
+        .all()
+        .cloned()
+        .map(CopiedRow::Acl)
+        .collect();
     let origins = Vec::from_iter(source.view.acl().origin().map(|it| it.to_string()));
-    EarlierRows { rows, origins, ..EarlierRows::default() }
+    EarlierRows {
+        rows,
+        origins,
+        ..EarlierRows::default()
+    }
 }
 
 /// One round must leave nothing for the next.
@@ -47,11 +60,25 @@ fn copy_keys(
 ) -> Result<usize, usize> {
     let row = |key| {
         let key = format!("a/{key}");
-        KvRow::new(Tenancy::default(), key.as_bytes(), b"", 0, Lock::default(), Index(1))
+        KvRow::new(
+            Tenancy::default(),
+            key.as_bytes(),
+            b"",
+            0,
+            Lock::default(),
+            Index(1),
+        )
     };
-    let rows = keys.split_whitespace().map(|key| CopiedRow::Key(row(key).into())).collect();
-    let rows =
-        EarlierRows { rows, origins: vec![cluster.to_owned()], is_restored, index: Index(1) };
+    let rows = keys
+        .split_whitespace()
+        .map(|key| CopiedRow::Key(row(key).into()))
+        .collect();
+    let rows = EarlierRows {
+        rows,
+        origins: vec![cluster.to_owned()],
+        is_restored,
+        index: Index(1),
+    };
     match store(copy, &CopyScope::Keys("a/".into()), &rows) {
         Ok(()) => Ok(copy.view.kv().under(&"a/".into()).count()),
         Err(CopyError::OwnRows(own)) => Err(own.len()),
@@ -62,17 +89,27 @@ fn copy_keys(
 #[test]
 fn rows_of_another_origin_are_never_deleted() {
     let (mut east, mut west) = old_pair();
-    let own = |number| Err(CopyError::OwnRows([RowId::acl(AclKind::Role, &id(number))].into()));
+    let own = |number| {
+        Err(CopyError::OwnRows(
+            [RowId::acl(AclKind::Role, &id(number))].into(),
+        ))
+    };
     east.create(role(1, "one"));
     west.create(role(2, "two"));
     assert_eq!(copy(&mut west, &east), own(2));
     west.acl(AclCommand::Delete(AclKind::Role, id(2)));
     copy(&mut west, &east).unwrap();
-    assert_eq!(copy(&mut west, &Datacenter::at_level("east", 3, LEVEL_MESH)), own(1));
+    assert_eq!(
+        copy(&mut west, &Datacenter::at_level("east", 3, LEVEL_MESH)),
+        own(1)
+    );
 
     west.create(local_token(3));
     east.create(token(3));
-    assert_eq!(plan(west.site(), &CopyScope::Access, "east", &rows(&east)), Ok(Vec::new()));
+    assert_eq!(
+        plan(west.site(), &CopyScope::Access, "east", &rows(&east)),
+        Ok(Vec::new())
+    );
     assert!(matches!(earlier_step(west.site(), &token(3)), Lookup::Done));
 }
 
@@ -83,7 +120,9 @@ fn without_token_replication_only_used_tokens_are_kept() {
     east.create(token(1));
     copy(&mut west, &east).unwrap();
     assert!(!west.has_token(1));
-    let Lookup::Store(used) = earlier_step(west.site(), &token(1)) else { panic!() };
+    let Lookup::Store(used) = earlier_step(west.site(), &token(1)) else {
+        panic!()
+    };
     west.write(used);
     copy(&mut west, &east).unwrap();
     assert!(west.has_token(1));
@@ -106,7 +145,10 @@ fn a_token_with_a_reused_accessor_does_not_inherit_the_old_secret() {
         }
         west.settings.has_all_tokens = has_all_tokens;
         store(&mut west, &CopyScope::Access, &rows).unwrap();
-        west.view.acl().token(&token(1).token().unwrap().secret).is_some()
+        west.view
+            .acl()
+            .token(&token(1).token().unwrap().secret)
+            .is_some()
     };
     east.create(token(1));
     assert!(has_it_without_secrets(&east, true) && has_it_without_secrets(&east, false));
@@ -141,7 +183,10 @@ fn the_first_comparison_with_lineage_trusts_the_recorded_source() {
     let mut misled = west.clone();
     misled.copy(&Datacenter::new("east", 3));
     west.copy(&east);
-    assert_eq!((misled.has_token(1), west.has_token(1), west.conflicts()), (true, false, vec![]));
+    assert_eq!(
+        (misled.has_token(1), west.has_token(1), west.conflicts()),
+        (true, false, vec![])
+    );
 }
 
 #[test]
@@ -167,8 +212,13 @@ fn only_the_cluster_that_had_the_keys_or_a_restored_one_deletes_them() {
 
 #[test]
 fn a_difference_that_exceeds_a_push_is_split() {
-    let keys: String = (0..=PUSH_KEYS_MAX).map(|number| format!("{number} ")).collect();
-    assert_eq!(copy_keys(&mut old_pair().1, &keys, "one", false), Ok(PUSH_KEYS_MAX + 1));
+    let keys: String = (0..=PUSH_KEYS_MAX)
+        .map(|number| format!("{number} "))
+        .collect();
+    assert_eq!(
+        copy_keys(&mut old_pair().1, &keys, "one", false),
+        Ok(PUSH_KEYS_MAX + 1)
+    );
 }
 
 proptest! {
@@ -210,7 +260,10 @@ fn a_promotion_during_an_upgrade_says_so() {
     west.write(Command::System(SystemCommand::Level(LEVEL_MAX)));
     west.obey("east");
     let obstacles = promotion::check(west.site(), &[], None).obstacles;
-    assert!(obstacles[0].contains("only with a version before 0.5"), "{obstacles:?}");
+    assert!(
+        obstacles[0].contains("only with a version before 0.5"),
+        "{obstacles:?}"
+    );
 
     let mut east = east;
     promote(&mut west);
@@ -220,8 +273,14 @@ fn a_promotion_during_an_upgrade_says_so() {
     east.copy(&west);
     let summary =
         tribune_federation::differences::summary(&east.view, &CopyScope::Access, true).unwrap();
-    assert!(summary.contains("promoted before this one was upgraded"), "{summary}");
-    let all = Settlement { keep: Side::Copy, names: Vec::new() };
+    assert!(
+        summary.contains("promoted before this one was upgraded"),
+        "{summary}"
+    );
+    let all = Settlement {
+        keep: Side::Copy,
+        names: Vec::new(),
+    };
     let refusal = settle::choose(east.site(), &Rights::All, &all);
     assert_eq!(refusal, Err(SettleError::Unrelated("west".to_owned())));
 }
@@ -236,5 +295,8 @@ fn the_first_comparison_with_lineage_brings_no_token_back_that_was_deleted_here(
     }
     west.revoke(1);
     west.copy(&east);
-    assert_eq!((west.has_token(1), west.conflicts()), (false, vec![ConflictKind::OnlyThere]));
+    assert_eq!(
+        (west.has_token(1), west.conflicts()),
+        (false, vec![ConflictKind::OnlyThere])
+    );
 }

@@ -6,7 +6,13 @@ const HOUR_MS: u64 = 3_600_000;
 
 fn expiring_token(number: u8) -> AclRow {
     let plain = token(number).token().unwrap().clone();
-    AclRow::new(&id(number), Details::Token(TokenDetails { expires_ms: Some(HOUR_MS), ..plain }))
+    AclRow::new(
+        &id(number),
+        Details::Token(TokenDetails {
+            expires_ms: Some(HOUR_MS),
+            ..plain
+        }),
+    )
 }
 
 #[test]

@@ -10,10 +10,18 @@ use tribune_state::copies::ConflictKind::Differs;
 use super::*;
 
 fn write_of(change: &str) -> EntryWrite {
-    let action = if change.starts_with('-') { "deny" } else { "allow" };
+    let action = if change.starts_with('-') {
+        "deny"
+    } else {
+        "allow"
+    };
     let name = change.trim_start_matches(['+', '-']);
     let fields = json!({ "SourceName": name, "DestinationName": "db", "Action": action });
-    let write = if name == change { IntentionWrite::Delete } else { IntentionWrite::Put };
+    let write = if name == change {
+        IntentionWrite::Delete
+    } else {
+        IntentionWrite::Put
+    };
     EntryWrite::Intention(write, fields.to_string())
 }
 
@@ -29,7 +37,10 @@ fn intentions(datacenter: &Datacenter) -> String {
     let mut entry: ServiceIntentions = row.map(|row| read_row(row)).unwrap_or_default();
     entry.sources.sort_by_key(|source| source.name.clone());
     let sign = |action: &str| if action == "deny" { '-' } else { '+' };
-    let all = entry.sources.iter().map(|own| format!("{}{}", sign(own.action.as_str()), own.name));
+    let all = entry
+        .sources
+        .iter()
+        .map(|own| format!("{}{}", sign(own.action.as_str()), own.name));
     Vec::from_iter(all).join(" ")
 }
 
@@ -58,7 +69,11 @@ fn a_copy_that_keeps_its_entry_takes_only_denies_and_deletions() {
         ("a b", "+c -d", "-d"),
         ("+c -d", "a b", "-d"),
     ] {
-        assert_eq!(intentions(&after_split(in_east, in_west).0), expected, "{in_east}, {in_west}");
+        assert_eq!(
+            intentions(&after_split(in_east, in_west).0),
+            expected,
+            "{in_east}, {in_west}"
+        );
     }
 }
 
@@ -67,7 +82,10 @@ fn changes_after_the_difference_was_named_all_arrive() {
     let (mut east, mut west) = after_split("+c", "+d");
     change(&mut west, "+e b");
     east.copy(&west);
-    assert_eq!((intentions(&east).as_str(), east.conflicts()), ("+a +c +e", vec![Differs]));
+    assert_eq!(
+        (intentions(&east).as_str(), east.conflicts()),
+        ("+a +c +e", vec![Differs])
+    );
 }
 
 #[test]
@@ -75,7 +93,10 @@ fn a_promoted_copy_does_not_overwrite_the_version_that_it_has_skipped() {
     let (mut east, mut west) = after_split("+c", "+d");
     east.obey("east");
     west.copy(&east);
-    assert_eq!((intentions(&west).as_str(), west.conflicts()), ("+a +b +d", vec![Differs]));
+    assert_eq!(
+        (intentions(&west).as_str(), west.conflicts()),
+        ("+a +b +d", vec![Differs])
+    );
 }
 
 #[test]
@@ -104,15 +125,24 @@ fn catching_up_leaves_an_entry_that_both_have_changed_for_the_other_to_name() {
     east.obey("east");
     west.copy(&east);
     assert_eq!(intentions(&east), "+a +b +c");
-    assert_eq!((intentions(&west).as_str(), west.conflicts()), ("+b", vec![Differs]));
+    assert_eq!(
+        (intentions(&west).as_str(), west.conflicts()),
+        ("+b", vec![Differs])
+    );
 }
 
 #[test]
 fn deleting_what_a_restore_has_removed_takes_the_allows_from_the_copies() {
-    let whole = EntryWrite::Delete { kind: kind::INTENTIONS.into(), name: "db".into(), cas: None };
-    for (saved, write, expected) in
-        [("", whole, "-b"), ("", write_of("a"), "-b +c"), ("+c", write_of("a"), "-b +c")]
-    {
+    let whole = EntryWrite::Delete {
+        kind: kind::INTENTIONS.into(),
+        name: "db".into(),
+        cas: None,
+    };
+    for (saved, write, expected) in [
+        ("", whole, "-b"),
+        ("", write_of("a"), "-b +c"),
+        ("+c", write_of("a"), "-b +c"),
+    ] {
         let (mut east, mut west) = pair();
         change(&mut east, saved);
         let backup = east.clone();
@@ -120,8 +150,12 @@ fn deleting_what_a_restore_has_removed_takes_the_allows_from_the_copies() {
         west.copy(&east);
         east.restore(&backup);
         west.copy(&east);
-        let planned = plan(east.view.entries(), &Rights::All, "east", &write).unwrap().unwrap();
-        east.write_all(vec![tribune_federation::route::absent_deletion(&write, &planned).unwrap()]);
+        let planned = plan(east.view.entries(), &Rights::All, "east", &write)
+            .unwrap()
+            .unwrap();
+        east.write_all(vec![
+            tribune_federation::route::absent_deletion(&write, &planned).unwrap(),
+        ]);
         west.copy(&east);
         assert_eq!(intentions(&west), expected);
     }
@@ -138,7 +172,10 @@ fn a_restore_repeats_the_deletions_that_a_copy_has_missed() {
     east.revoke(3);
     east.restore(&backup);
     west.copy(&east);
-    assert_eq!((intentions(&west).as_str(), west.has_token(3)), ("+b", false));
+    assert_eq!(
+        (intentions(&west).as_str(), west.has_token(3)),
+        ("+b", false)
+    );
 }
 
 #[test]
@@ -150,7 +187,10 @@ fn entries_that_are_not_copied_stand_in_the_way_of_a_promotion() {
         |east: &Datacenter| promotion::check(west.site(), &[east.peer()], None).obstacles;
     assert_eq!(obstacles(&east), [""; 0]);
     change(&mut east, "+a");
-    assert_eq!(obstacles(&east), ["east uses mesh entries, but connect.enabled is off in west"]);
+    assert_eq!(
+        obstacles(&east),
+        ["east uses mesh entries, but connect.enabled is off in west"]
+    );
 }
 
 #[test]

@@ -9,7 +9,9 @@ use super::*;
 
 fn copier() -> Datacenter {
     let mut west = Datacenter::new("west", 2);
-    west.settings.key_sources.insert("app/".into(), "east".to_owned());
+    west.settings
+        .key_sources
+        .insert("app/".into(), "east".to_owned());
     west
 }
 
@@ -31,16 +33,26 @@ fn a_first_copy_keeps_own_keys_and_only_those_can_be_deleted() {
 
     let is_refused = |outcome| matches!(outcome, Outcome::Refused(Refusal::Conflict(_)));
     assert!(is_refused(west.set("app/new", "")));
-    assert!(is_refused(west.write(Command::Kv(KvCommand::Delete("app/both".into())))));
-    assert!(is_refused(west.write(Command::Kv(KvCommand::DeleteTree("".into())))));
+    assert!(is_refused(
+        west.write(Command::Kv(KvCommand::Delete("app/both".into())))
+    ));
+    assert!(is_refused(
+        west.write(Command::Kv(KvCommand::DeleteTree("".into())))
+    ));
     assert!(!is_refused(west.set("other", "")));
     west.write(Command::Kv(KvCommand::Delete("app/own".into())));
-    assert_eq!((value(&west, "app/own"), west.conflicts()), (None, vec![Differs]));
+    assert_eq!(
+        (value(&west, "app/own"), west.conflicts()),
+        (None, vec![Differs])
+    );
 
     west.copy(&east);
     east.set("app/both", "again");
     west.copy(&east);
-    assert_eq!((value(&west, "app/both").unwrap(), west.conflicts()), (&b"again"[..], vec![]));
+    assert_eq!(
+        (value(&west, "app/both").unwrap(), west.conflicts()),
+        (&b"again"[..], vec![])
+    );
 }
 
 #[test]
@@ -51,12 +63,20 @@ fn a_purge_and_a_history_that_is_turned_off_reach_the_copy() {
         west.copy(&east);
     }
     assert!(west.view.has_old_values("app/"));
-    east.write(Command::History(HistoryCommand::Purge(KeyOrPrefix::key("app/secret"))));
+    east.write(Command::History(HistoryCommand::Purge(KeyOrPrefix::key(
+        "app/secret",
+    ))));
     west.copy(&east);
     assert!(!west.view.has_old_values("app/"));
 
-    let off = Limits { changes: 0, ..Limits::default() };
-    east.write(Command::History(HistoryCommand::Limit("app/x/".into(), Some(off))));
+    let off = Limits {
+        changes: 0,
+        ..Limits::default()
+    };
+    east.write(Command::History(HistoryCommand::Limit(
+        "app/x/".into(),
+        Some(off),
+    )));
     west.copy(&east);
     assert!(west.view.is_history_off(b"app/x/a") && !west.view.is_history_off(b"app/a"));
 }
@@ -79,9 +99,12 @@ fn the_parts_of_a_plan_take_effect_together_and_only_once() {
     };
     let [first, last] = <[Command; 2]>::try_from(parts).unwrap();
     let has_key = |it: &Datacenter| it.view.copied_row(&RowId::Key("app/a".into())).is_some();
-    for (part, is_stored, is_visible) in
-        [(&last, false, false), (&first, true, false), (&last, true, true), (&first, false, true)]
-    {
+    for (part, is_stored, is_visible) in [
+        (&last, false, false),
+        (&first, true, false),
+        (&last, true, true),
+        (&first, false, true),
+    ] {
         assert_eq!(
             (west.write(part.clone()), has_key(&west)),
             (Outcome::Flag(is_stored), is_visible)
@@ -100,7 +123,9 @@ fn only_a_purge_moves_the_write_that_an_erasure_waits_for() {
     west.copy(&east);
     east.set("app/secret", "new");
     assert!(has_erased(&east, &west));
-    east.write(Command::History(HistoryCommand::Purge(KeyOrPrefix::key("app/secret"))));
+    east.write(Command::History(HistoryCommand::Purge(KeyOrPrefix::key(
+        "app/secret",
+    ))));
     assert!(!has_erased(&east, &west));
     west.copy(&east);
     assert!(has_erased(&east, &west));

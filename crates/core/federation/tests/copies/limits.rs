@@ -18,7 +18,11 @@ const PURGES_MAX: usize = 1024;
 fn a_source_forgets_the_oldest_changes_and_revocations_and_then_sends_all_rows() {
     let (mut east, mut west) = pair();
     let after = west.view.copies().streams()[&CopyScope::Access].cursor;
-    let query = CopyQuery { scope: CopyScope::Access, after, detail: CopyDetail::Changes };
+    let query = CopyQuery {
+        scope: CopyScope::Access,
+        after,
+        detail: CopyDetail::Changes,
+    };
     let first = RowId::acl(AclKind::Token, &id(1));
     east.revoke(1);
     assert!(!east.answer(query.clone()).is_complete);
@@ -56,10 +60,18 @@ fn a_source_forgets_the_oldest_purges() {
     let (mut east, _) = pair();
     let target = |number: usize| KeyOrPrefix::key(format!("app/{number}").as_str());
     for number in 0..=PURGES_MAX {
-        east.write_all(vec![Command::History(HistoryCommand::Purge(target(number)))]);
+        east.write_all(vec![Command::History(HistoryCommand::Purge(target(
+            number,
+        )))]);
     }
     let scope = CopyScope::Keys("app/".into());
-    let purges = east.answer(CopyQuery { scope, after: None, detail: CopyDetail::All }).purges;
+    let purges = east
+        .answer(CopyQuery {
+            scope,
+            after: None,
+            detail: CopyDetail::All,
+        })
+        .purges;
     assert_eq!(purges.len(), PURGES_MAX);
     assert!(purges.iter().all(|(purged, _)| *purged != target(0)));
 }

@@ -22,7 +22,10 @@ fn create_method(datacenter: &mut Datacenter, name: &str) {
         config: "{}".into(),
     };
     let method = AclRow::new(name, Details::Method(details));
-    datacenter.create(AclRow { name: name.to_owned(), ..method });
+    datacenter.create(AclRow {
+        name: name.to_owned(),
+        ..method
+    });
 }
 
 fn delete_method(datacenter: &mut Datacenter, name: &str) {
@@ -32,7 +35,13 @@ fn delete_method(datacenter: &mut Datacenter, name: &str) {
 
 fn login_token(number: u8) -> AclRow {
     let plain = token(number).token().unwrap().clone();
-    AclRow::new(&id(number), Details::Token(TokenDetails { method: "jobs".to_owned(), ..plain }))
+    AclRow::new(
+        &id(number),
+        Details::Token(TokenDetails {
+            method: "jobs".to_owned(),
+            ..plain
+        }),
+    )
 }
 
 /// Runs the follower of the tokens until it waits, and lets the source make the deletions that the
@@ -83,7 +92,10 @@ fn a_former_primary_ends_the_tokens_of_its_method_at_once_and_then_in_the_primar
     let (mut east, mut west) = after_promotion();
     delete_method(&mut east, "JOBS");
     assert!(!east.has_token(3));
-    let awaited = RemainingTokens::AwaitingPrimary { count: 1, primary: "west".to_owned() };
+    let awaited = RemainingTokens::AwaitingPrimary {
+        count: 1,
+        primary: "west".to_owned(),
+    };
     assert_eq!(remaining_tokens(east.site(), "jobs"), Some(awaited));
     assert_eq!(east.conflicts(), [OnlyThere]);
 
@@ -99,7 +111,10 @@ fn a_pending_revocation_is_reported_but_not_as_a_row_to_settle() {
     let (mut east, _) = after_promotion();
     delete_method(&mut east, "jobs");
     let scope = CopyScope::Access;
-    assert_eq!(differences::summary_to_settle(&east.view, &scope, true), None);
+    assert_eq!(
+        differences::summary_to_settle(&east.view, &scope, true),
+        None
+    );
     assert_eq!(
         differences::summary(&east.view, &scope, true).unwrap(),
         "west has yet to delete 1 revoked token, and is asked until it does"
@@ -120,7 +135,14 @@ fn keeping_the_source_cannot_undo_a_pending_revocation() {
     let [revoked, other] = [3, 4].map(|number| RowId::acl(AclKind::Token, &id(number)));
     let choose = |east: &Datacenter, names: &[&str]| {
         let names = names.iter().map(ToString::to_string).collect();
-        settle::choose(east.site(), &Rights::All, &Settlement { keep: Side::Source, names })
+        settle::choose(
+            east.site(),
+            &Rights::All,
+            &Settlement {
+                keep: Side::Source,
+                names,
+            },
+        )
     };
     let refusal = Err(SettleError::Revoked(format!("token/{}", id(3))));
     assert_eq!(choose(&east, &[]), Ok([other.clone()].into()));
@@ -128,7 +150,12 @@ fn keeping_the_source_cannot_undo_a_pending_revocation() {
     assert_eq!(choose(&east, &[&id(3)]), refusal);
 
     let both = [revoked, other].into();
-    east.write_all(settle::for_copy(east.site(), &CopyScope::Access, &both, Side::Source));
+    east.write_all(settle::for_copy(
+        east.site(),
+        &CopyScope::Access,
+        &both,
+        Side::Source,
+    ));
     assert!(!east.has_token(3));
     assert!(!east.has_token(4));
     assert_eq!(choose(&east, &[]), refusal);
@@ -158,7 +185,10 @@ fn a_secondary_leaves_the_tokens_of_another_method_with_the_same_name() {
     west.create(login_token(5));
     copy_and_revoke(&mut east, &mut west);
     for datacenter in [&east, &west] {
-        assert_eq!([3, 4, 5].map(|number| datacenter.has_token(number)), [false, true, true]);
+        assert_eq!(
+            [3, 4, 5].map(|number| datacenter.has_token(number)),
+            [false, true, true]
+        );
     }
 }
 
@@ -224,7 +254,10 @@ fn a_token_that_its_issuer_has_lost_ends_in_the_copies() {
         }
         delete_method(&mut east, "jobs");
         west.copy(&east);
-        assert_eq!([3, 4, 5].map(|number| west.has_token(number)), [false, false, true]);
+        assert_eq!(
+            [3, 4, 5].map(|number| west.has_token(number)),
+            [false, false, true]
+        );
         assert_eq!(west.conflicts(), conflicts);
     }
 }
@@ -238,7 +271,12 @@ fn a_token_that_the_new_primary_has_adopted_still_ends_with_its_method() {
     east.copy(&west);
     let chosen = [RowId::acl(AclKind::Token, &id(4))].into();
     west.write_all(settle::for_source(east.site(), &CopyScope::Access, &chosen));
-    east.write_all(settle::for_copy(east.site(), &CopyScope::Access, &chosen, Side::Copy));
+    east.write_all(settle::for_copy(
+        east.site(),
+        &CopyScope::Access,
+        &chosen,
+        Side::Copy,
+    ));
     east.copy(&west);
     assert!(west.has_token(4));
 
@@ -253,9 +291,15 @@ fn a_token_keeps_its_issuer_through_a_backup_without_lineage() {
     let mut backup = Datacenter::at_level("west", 2, tribune_state::level::LEVEL_MESH);
     create_method(&mut backup, "jobs");
     backup.create(login_token(3));
-    backup.create(token_with_policy(6, tribune_state::acl::templates::MANAGEMENT_ID));
+    backup.create(token_with_policy(
+        6,
+        tribune_state::acl::templates::MANAGEMENT_ID,
+    ));
     west.restore(&backup);
-    let restored = west.view.copied_row(&RowId::acl(AclKind::Token, &id(3))).unwrap();
+    let restored = west
+        .view
+        .copied_row(&RowId::acl(AclKind::Token, &id(3)))
+        .unwrap();
     delete_method(&mut east, "jobs");
     assert!(method_was_deleted_here(east.view.copies(), &restored));
 }
@@ -281,7 +325,10 @@ fn a_primary_that_refuses_the_deletions_does_not_stop_the_copying() {
     }
     assert!(east.has_token(4));
     assert!(!east.has_token(3));
-    assert!(matches!(follower.step(east.site(), FollowInput::Woken), FollowStep::Revoke(_)));
+    assert!(matches!(
+        follower.step(east.site(), FollowInput::Woken),
+        FollowStep::Revoke(_)
+    ));
 }
 
 #[test]
@@ -303,16 +350,24 @@ fn the_new_primary_can_change_a_token_of_the_former_one_but_cannot_issue_one() {
     let (_, mut west) = after_promotion();
     west.describe(login_token(3), "narrowed");
     let outcome = west.acl(AclCommand::Create(login_token(4).into()));
-    assert!(matches!(outcome, Outcome::Refused(Refusal::Acl(_))), "{outcome:?}");
+    assert!(
+        matches!(outcome, Outcome::Refused(Refusal::Acl(_))),
+        "{outcome:?}"
+    );
 }
 
 #[test]
 fn a_deleted_method_outlasts_a_restart_and_is_forgotten_after_too_many_others() {
     let (mut east, west) = after_login();
-    let token = west.view.copied_row(&RowId::acl(AclKind::Token, &id(3))).unwrap();
+    let token = west
+        .view
+        .copied_row(&RowId::acl(AclKind::Token, &id(3)))
+        .unwrap();
     delete_method(&mut east, "jobs");
     let mut bytes = Vec::new();
-    east.view.records().for_each(|record| record.put(&mut bytes));
+    east.view
+        .records()
+        .for_each(|record| record.put(&mut bytes));
     let mut restarted = Restore::default();
     restarted.load(&bytes).unwrap();
     east.store = restarted.finish().unwrap();
@@ -405,7 +460,10 @@ fn a_restore_ends_a_good_status_while_revocations_are_under_way() {
 
     east.restore(&backup);
     assert!(follower.is_outdated(east.site()));
-    assert!(matches!(follower.step(east.site(), FollowInput::Woken), FollowStep::Ask(_, None)));
+    assert!(matches!(
+        follower.step(east.site(), FollowInput::Woken),
+        FollowStep::Ask(_, None)
+    ));
     assert!(follower.status().behind_since.is_some());
     assert!(!follower.is_interruptible());
 }

@@ -70,7 +70,9 @@ impl Datacenter {
             view: Store::default().view(),
             wall_ms: 1,
         };
-        new.write(Command::System(SystemCommand::ClusterId(Uuid::from_u64_pair(1, cluster))));
+        new.write(Command::System(SystemCommand::ClusterId(
+            Uuid::from_u64_pair(1, cluster),
+        )));
         new.write(Command::System(SystemCommand::Level(level)));
         for command in AclCommand::missing(&AclTables::default(), &AclSettings::default(), "") {
             new.acl(command);
@@ -99,7 +101,11 @@ impl Datacenter {
         let at = LogIndex(self.store.at().0 + 1);
         // No two clusters begin in the same millisecond.
         let wall_ms = 1000 * self.view.system().cluster_id.as_u64_pair().1 + at.0;
-        let stamp = Stamp { wall_ms, origin, ..Stamp::default() };
+        let stamp = Stamp {
+            wall_ms,
+            origin,
+            ..Stamp::default()
+        };
         let outcome = self.store.apply(&Entry { at, stamp, command }).outcome;
         self.view = self.store.view();
         outcome
@@ -108,7 +114,10 @@ impl Datacenter {
     fn write_all(&mut self, commands: Vec<Command>) {
         for command in commands {
             let outcome = self.write(command);
-            assert!(!matches!(outcome, Outcome::Flag(false) | Outcome::Refused(_)), "{outcome:?}");
+            assert!(
+                !matches!(outcome, Outcome::Flag(false) | Outcome::Refused(_)),
+                "{outcome:?}"
+            );
         }
     }
 
@@ -121,7 +130,10 @@ impl Datacenter {
     }
 
     fn describe(&mut self, row: AclRow, description: &str) {
-        let row = AclRow { description: description.to_owned(), ..row };
+        let row = AclRow {
+            description: description.to_owned(),
+            ..row
+        };
         self.write_all(vec![Command::Acl(AclCommand::Update(row.into()))]);
     }
 
@@ -138,13 +150,21 @@ impl Datacenter {
     }
 
     fn set(&mut self, key: &str, value: &str) -> Outcome {
-        let set = KvSet { key: key.into(), value: value.to_owned().into(), flags: 0 };
+        let set = KvSet {
+            key: key.into(),
+            value: value.to_owned().into(),
+            flags: 0,
+        };
         self.write(Command::Kv(KvCommand::Set(set)))
     }
 
     fn obey(&mut self, primary: &str) {
         let (primary, is_taking_over) = (primary.to_owned(), false);
-        let ownership = Ownership { primary, is_taking_over, ..self.site().ownership() };
+        let ownership = Ownership {
+            primary,
+            is_taking_over,
+            ..self.site().ownership()
+        };
         self.write_all(vec![self.site().arrange(ownership)]);
     }
 
@@ -179,11 +199,22 @@ impl Datacenter {
 
     fn restore(&mut self, backup: &Datacenter) {
         let mut bytes = Vec::new();
-        backup.view.backup_rows().for_each(|row| row.put(&mut bytes));
+        backup
+            .view
+            .backup_rows()
+            .for_each(|row| row.put(&mut bytes));
         let (id, length) = (self.view.chain(), bytes.len() as u64);
         let scope = RestoreScope::All(backup.view.index());
-        let part = BackupCommand::Part { id, offset: 0, bytes: bytes.into() };
-        let finish = BackupCommand::Finish { id, bytes: length, scope };
+        let part = BackupCommand::Part {
+            id,
+            offset: 0,
+            bytes: bytes.into(),
+        };
+        let finish = BackupCommand::Finish {
+            id,
+            bytes: length,
+            scope,
+        };
         self.write_all(vec![Command::Backup(part), Command::Backup(finish)]);
     }
 
@@ -191,7 +222,10 @@ impl Datacenter {
         let of = |scope: CopyScope| {
             Vec::from_iter(self.view.copies().conflicts(&scope).map(|(_, it)| it.kind))
         };
-        RowFamily::ALL.into_iter().flat_map(|family| of(family.scope())).collect()
+        RowFamily::ALL
+            .into_iter()
+            .flat_map(|family| of(family.scope()))
+            .collect()
     }
 
     fn peer(&self) -> Peer {
@@ -217,12 +251,25 @@ fn id(number: u8) -> String {
 
 fn token(number: u8) -> AclRow {
     let secret = id(number + 100).as_str().into();
-    AclRow::new(&id(number), Details::Token(TokenDetails { secret, ..TokenDetails::default() }))
+    AclRow::new(
+        &id(number),
+        Details::Token(TokenDetails {
+            secret,
+            ..TokenDetails::default()
+        }),
+    )
 }
 
 fn token_with_policy(number: u8, policy: &str) -> AclRow {
-    let link = Grant::Link { kind: AclKind::Policy, id: policy.to_owned(), name: String::new() };
-    let details = TokenDetails { grants: vec![link], ..token(number).token().unwrap().clone() };
+    let link = Grant::Link {
+        kind: AclKind::Policy,
+        id: policy.to_owned(),
+        name: String::new(),
+    };
+    let details = TokenDetails {
+        grants: vec![link],
+        ..token(number).token().unwrap().clone()
+    };
     AclRow::new(&id(number), Details::Token(details))
 }
 
@@ -237,10 +284,16 @@ fn follow_claim_of(datacenter: &mut Datacenter, other: &Datacenter) {
 }
 
 fn local_token(number: u8) -> AclRow {
-    let details = TokenDetails { is_local: true, ..token(number).token().unwrap().clone() };
+    let details = TokenDetails {
+        is_local: true,
+        ..token(number).token().unwrap().clone()
+    };
     AclRow::new(&id(number), Details::Token(details))
 }
 
 fn role(number: u8, name: &str) -> AclRow {
-    AclRow { name: name.to_owned(), ..AclRow::new(&id(number), Details::Role(Vec::new())) }
+    AclRow {
+        name: name.to_owned(),
+        ..AclRow::new(&id(number), Details::Role(Vec::new()))
+    }
 }

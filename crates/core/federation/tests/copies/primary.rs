@@ -10,11 +10,17 @@ use super::*;
 
 /// The obstacle for a datacenter whose settings name itself.
 fn obstacle(datacenter: &mut Datacenter, peer: &Datacenter) -> Option<String> {
-    let ownership = Ownership { is_taking_over: true, ..datacenter.site().ownership() };
+    let ownership = Ownership {
+        is_taking_over: true,
+        ..datacenter.site().ownership()
+    };
     datacenter.write_all(vec![datacenter.site().arrange(ownership)]);
     let mut arranger = Arranger::default();
     let step = arranger.surveyed(datacenter.site(), &[peer.peer()]);
-    assert_eq!(matches!(step, ArrangeStep::CatchUp(_)), arranger.obstacle().is_none());
+    assert_eq!(
+        matches!(step, ArrangeStep::CatchUp(_)),
+        arranger.obstacle().is_none()
+    );
     arranger.obstacle().map(str::to_owned)
 }
 
@@ -27,7 +33,10 @@ fn a_promotion_is_believed_only_with_the_secret_of_a_manager() {
     west.copy(&east);
     for (candidate, is_believed) in [(&mut stranger, false), (&mut west, true)] {
         promote(candidate);
-        assert_eq!(newer_claim(east.site(), &[candidate.peer()]).is_some(), is_believed);
+        assert_eq!(
+            newer_claim(east.site(), &[candidate.peer()]).is_some(),
+            is_believed
+        );
     }
 }
 
@@ -35,18 +44,23 @@ fn a_promotion_is_believed_only_with_the_secret_of_a_manager() {
 fn a_new_setting_counts_once_most_servers_have_it() {
     let mut east = Datacenter::new("east", 1);
     for raft_id in 1..=3 {
-        east.write(Command::System(SystemCommand::PutServer(Box::new(ServerRow {
-            raft_id,
-            node_id: Uuid::from_u64_pair(1, raft_id),
-            name: format!("server-{raft_id}").as_str().into(),
-            address: format!("10.0.0.{raft_id}:8300"),
-            version: String::new(),
-            level: LEVEL_MAX,
-            boot_count: 1,
-        }))));
+        east.write(Command::System(SystemCommand::PutServer(Box::new(
+            ServerRow {
+                raft_id,
+                node_id: Uuid::from_u64_pair(1, raft_id),
+                name: format!("server-{raft_id}").as_str().into(),
+                address: format!("10.0.0.{raft_id}:8300"),
+                version: String::new(),
+                level: LEVEL_MAX,
+                boot_count: 1,
+            },
+        ))));
     }
     for (raft_id, expected) in [(2, "east"), (3, "west")] {
-        let configured = CopyCommand::Configured { raft_id, primary: "west".to_owned() };
+        let configured = CopyCommand::Configured {
+            raft_id,
+            primary: "west".to_owned(),
+        };
         east.write(Command::Copies(Box::new(configured)));
         if let ArrangeStep::Write(write) = Arranger::default().step(east.site(), None, false) {
             east.write(write);
@@ -60,7 +74,11 @@ fn a_setting_does_not_promote_a_datacenter_with_only_some_tokens() {
     let (east, mut west) = pair();
     assert_eq!(obstacle(&mut west.clone(), &east), None);
     west.settings.has_all_tokens = false;
-    assert!(obstacle(&mut west, &east).unwrap().contains("only the tokens that were used"));
+    assert!(
+        obstacle(&mut west, &east)
+            .unwrap()
+            .contains("only the tokens that were used")
+    );
 }
 
 fn with_two_changes() -> (Datacenter, Datacenter) {
@@ -75,7 +93,11 @@ fn with_two_changes() -> (Datacenter, Datacenter) {
 fn a_setting_does_not_drop_the_record_of_a_replaced_row() {
     let (mut east, west) = with_two_changes();
     east.copy(&west);
-    assert!(obstacle(&mut east, &west).unwrap().contains("tribune operator copies"));
+    assert!(
+        obstacle(&mut east, &west)
+            .unwrap()
+            .contains("tribune operator copies")
+    );
 }
 
 #[test]
@@ -87,7 +109,10 @@ fn catching_up_leaves_a_row_that_both_have_changed_for_the_other_to_name() {
     let answer = west.answer(query.clone());
     east.write_all(promotion::catch_up(east.site(), ("west", &query), &answer).unwrap());
     promote(&mut east);
-    assert_eq!((east.description(AclKind::Role, 2), east.has_token(1)), ("east", false));
+    assert_eq!(
+        (east.description(AclKind::Role, 2), east.has_token(1)),
+        ("east", false)
+    );
     west.copy(&east);
     assert_eq!(west.conflicts(), [Replaced]);
 }
@@ -112,7 +137,10 @@ fn a_promotion_leaves_a_secondary_its_own_tokens() {
     north.obey("east");
     promote(&mut west);
     follow_claim_of(&mut north, &west);
-    assert_eq!((north.site().primary(), north.site().has_own_tokens()), ("west", true));
+    assert_eq!(
+        (north.site().primary(), north.site().has_own_tokens()),
+        ("west", true)
+    );
 }
 
 #[test]
@@ -122,7 +150,10 @@ fn a_setting_that_is_read_after_the_next_promotion_does_not_undo_it() {
     follow_claim_of(&mut east, &west);
     let mut at_once = east.clone();
     promote(&mut east);
-    assert_eq!(ownership_after_config_change(east.site(), "west").primary, "east");
+    assert_eq!(
+        ownership_after_config_change(east.site(), "west").primary,
+        "east"
+    );
     let ownership = ownership_after_config_change(at_once.site(), "west");
     at_once.write_all(vec![at_once.site().arrange(ownership)]);
     assert!(ownership_after_config_change(at_once.site(), "east").is_taking_over);
@@ -137,8 +168,16 @@ fn a_setting_that_comes_too_late_is_named() {
     promote(&mut east);
     follow_claim_of(&mut west, &east);
     assert_eq!(west.site().ignored_setting(), None);
-    west.write_all(vec![west.site().arrange(ownership_after_config_change(west.site(), "west"))]);
-    assert!(west.site().ignored_setting().unwrap().contains("operator promote west"));
+    west.write_all(vec![
+        west.site()
+            .arrange(ownership_after_config_change(west.site(), "west")),
+    ]);
+    assert!(
+        west.site()
+            .ignored_setting()
+            .unwrap()
+            .contains("operator promote west")
+    );
 }
 
 #[test]
@@ -164,7 +203,10 @@ fn a_planned_promotion_waits_until_the_differences_are_known() {
     west.obey("east");
     let obstacles =
         |west: &Datacenter| promotion::check(west.site(), &[east.peer()], None).obstacles;
-    assert_eq!(obstacles(&west), ["west is comparing its rows with east: try again"]);
+    assert_eq!(
+        obstacles(&west),
+        ["west is comparing its rows with east: try again"]
+    );
     west.copy(&east);
     assert_eq!(obstacles(&west), [""; 0]);
 }
@@ -179,7 +221,10 @@ fn catching_up_without_a_lineage_does_not_make_own_rows_pass_for_copies() {
         let answer = east.answer(query.clone());
         north.write_all(promotion::catch_up(north.site(), ("east", &query), &answer).unwrap());
     }
-    assert_eq!(north.view.acl().named(AclKind::Role, "ops").unwrap().id, id(3));
+    assert_eq!(
+        north.view.acl().named(AclKind::Role, "ops").unwrap().id,
+        id(3)
+    );
     assert!(north.has_token(1));
 }
 

@@ -33,7 +33,9 @@ fn elect_many(datacenter: &mut Datacenter, count: usize) {
 
 fn pair_with_keys() -> (Datacenter, Datacenter) {
     let (mut east, mut west) = pair();
-    west.settings.key_sources.insert("app/".into(), "east".to_owned());
+    west.settings
+        .key_sources
+        .insert("app/".into(), "east".to_owned());
     east.set("app/color", "blue");
     west.copy(&east);
     (east, west)
@@ -45,18 +47,29 @@ fn value<'a>(datacenter: &'a Datacenter, key: &str) -> Option<&'a [u8]> {
 
 fn write_entry(datacenter: &mut Datacenter, service: &str) {
     let json = serde_json::json!({ "Kind": kind::DEFAULTS, "Name": service });
-    let write = EntryWrite::Put { json: Secret::new(json.to_string()), cas: None };
+    let write = EntryWrite::Put {
+        json: Secret::new(json.to_string()),
+        cas: None,
+    };
     let command = plan(datacenter.view.entries(), &Rights::All, "east", &write);
     datacenter.write_all(vec![Command::Entries(command.unwrap().unwrap().into())]);
 }
 
 fn has_entry(datacenter: &Datacenter, service: &str) -> bool {
-    datacenter.view.entries().get(kind::DEFAULTS, service).is_some()
+    datacenter
+        .view
+        .entries()
+        .get(kind::DEFAULTS, service)
+        .is_some()
 }
 
 fn next_answer(copy: &Datacenter, source: &Datacenter, scope: CopyScope) -> Box<SourceChanges> {
     let after = copy.view.copies().streams()[&scope].cursor;
-    source.answer(CopyQuery { scope, after, detail: CopyDetail::Changes })
+    source.answer(CopyQuery {
+        scope,
+        after,
+        detail: CopyDetail::Changes,
+    })
 }
 
 #[test]
@@ -87,9 +100,15 @@ fn a_copy_keeps_what_its_source_has_lost_and_gets_what_it_has_written_since() {
         assert_eq!(value(&west, "app/color"), Some(&b"red"[..]));
         assert_eq!(value(&west, "app/size"), Some(&b"large"[..]));
         assert_eq!(west.description(AclKind::Role, 2), "lost");
-        assert_eq!([1, 3, 4].map(|number| west.has_token(number)), [false, true, true]);
+        assert_eq!(
+            [1, 3, 4].map(|number| west.has_token(number)),
+            [false, true, true]
+        );
         assert!(has_entry(&west, "lost") && has_entry(&west, "new"));
-        assert_eq!(west.conflicts(), [Differs, OnlyThere, OnlyHere, OnlyHere, Differs]);
+        assert_eq!(
+            west.conflicts(),
+            [Differs, OnlyThere, OnlyHere, OnlyHere, Differs]
+        );
     }
 }
 
@@ -99,13 +118,21 @@ fn the_entry_of_an_election_does_not_pass_for_the_lost_write_with_its_index() {
     let image = east.clone();
     east.set("app/color", "red");
     let scope = CopyScope::Keys("app/".into());
-    let lost = east.view.copied_row(&RowId::Key("app/color".into())).unwrap();
+    let lost = east
+        .view
+        .copied_row(&RowId::Key("app/color".into()))
+        .unwrap();
     west.copy(&east);
 
     east = image;
     win_election(&mut east);
     let early = next_answer(&west, &east, scope);
-    assert!(!early.head.lineage.knows(&lost.row.id(), lost.version.changed));
+    assert!(
+        !early
+            .head
+            .lineage
+            .knows(&lost.row.id(), lost.version.changed)
+    );
     east.write_all(vec![begin_epoch(&east.view, 1 << 40).unwrap()]);
     east.set("other", "");
     west.copy(&east);
@@ -135,10 +162,17 @@ fn a_copy_that_has_missed_only_an_election_does_not_count_as_behind() {
     elect(&mut east, 1);
     north.copy(&east);
     promote(&mut west);
-    let query = CopyQuery { scope: CopyScope::Access, after: None, detail: CopyDetail::Position };
+    let query = CopyQuery {
+        scope: CopyScope::Access,
+        after: None,
+        detail: CopyDetail::Position,
+    };
     let head = north.answer(query).head;
     let chosen = (&CopyScope::Access, &[].into());
-    assert_eq!(settle::check_peer(west.site(), chosen, ("north", &head)), Ok(()));
+    assert_eq!(
+        settle::check_peer(west.site(), chosen, ("north", &head)),
+        Ok(())
+    );
 }
 
 #[test]
@@ -155,7 +189,9 @@ fn the_lineage_stops_growing_and_old_versions_stay_known() {
     for _ in 0..3 {
         elect_many(&mut east, LEADER_EPOCHS_MAX);
         west.copy(&east);
-        sizes.push(tribune_state::codec::encoded_bytes(&west.view.copies().seen(&scope)));
+        sizes.push(tribune_state::codec::encoded_bytes(
+            &west.view.copies().seen(&scope),
+        ));
     }
     assert_eq!(sizes[1], sizes[2]);
 
@@ -187,7 +223,10 @@ fn no_epoch_begins_while_a_server_has_an_earlier_version() {
 
 fn set_protocol(datacenter: &mut Datacenter, protocol: &str) {
     let json = serde_json::json!({ "Kind": kind::DEFAULTS, "Name": "web", "Protocol": protocol });
-    let write = EntryWrite::Put { json: Secret::new(json.to_string()), cas: None };
+    let write = EntryWrite::Put {
+        json: Secret::new(json.to_string()),
+        cas: None,
+    };
     let command = plan(datacenter.view.entries(), &Rights::All, "east", &write);
     datacenter.write_all(vec![Command::Entries(command.unwrap().unwrap().into())]);
 }
@@ -207,7 +246,12 @@ fn a_row_that_is_kept_instead_of_a_known_branch_replaces_no_write_that_the_branc
     set_protocol(&mut east, "http2");
     north.copy(&east);
     let scope = CopyScope::Entries;
-    let chosen = north.view.copies().conflicts(&scope).map(|(id, _)| id.clone()).collect();
+    let chosen = north
+        .view
+        .copies()
+        .conflicts(&scope)
+        .map(|(id, _)| id.clone())
+        .collect();
     let source = tribune_api::operator::copies::Side::Source;
     north.write_all(settle::for_copy(north.site(), &scope, &chosen, source));
     set_protocol(&mut east, "grpc");

@@ -18,16 +18,20 @@ fn pair_with(token: AclRow) -> (Datacenter, Datacenter) {
 fn error(copy: &Datacenter, source: &Datacenter) -> Option<CopyError> {
     let mut follower = Follower::new(CopyScope::Access, source.site().name(), Duration::ZERO);
     if let FollowStep::Ask(query, _) = follower.step(copy.site(), FollowInput::Woken) {
-        follower.step(copy.site(), FollowInput::Changes(Some(source.answer(query))));
+        follower.step(
+            copy.site(),
+            FollowInput::Changes(Some(source.answer(query))),
+        );
     }
     follower.status().error.clone()
 }
 
 #[test]
 fn a_token_that_cannot_read_secrets_is_reported_before_it_is_needed() {
-    for (policy, expected) in
-        [(MANAGEMENT_ID, None), (READ_ONLY_ID, Some(CopyError::HiddenSecrets))]
-    {
+    for (policy, expected) in [
+        (MANAGEMENT_ID, None),
+        (READ_ONLY_ID, Some(CopyError::HiddenSecrets)),
+    ] {
         let (east, mut west) = pair_with(token_with_policy(3, policy));
         assert_eq!(error(&west, &east), expected);
         west.settings.has_all_tokens = false;
@@ -38,14 +42,19 @@ fn a_token_that_cannot_read_secrets_is_reported_before_it_is_needed() {
 
 #[test]
 fn a_refusal_drops_the_copy_of_the_token_only_if_that_could_copy() {
-    for (row, stays) in [(token_with_policy(3, MANAGEMENT_ID), false), (token(3), true)] {
+    for (row, stays) in [
+        (token_with_policy(3, MANAGEMENT_ID), false),
+        (token(3), true),
+    ] {
         let (mut east, mut west) = pair_with(row);
         east.revoke(3);
         let mut follower = Follower::new(CopyScope::Access, "east", Duration::ZERO);
         let refusal = FollowInput::Failed(CopyError::Denied(String::new()));
         if let FollowStep::AskStanding = follower.step(west.site(), refusal)
-            && let FollowStep::Store(commands) =
-                follower.step(west.site(), FollowInput::Standing(east.peer().standing.unwrap()))
+            && let FollowStep::Store(commands) = follower.step(
+                west.site(),
+                FollowInput::Standing(east.peer().standing.unwrap()),
+            )
         {
             west.write_all(commands);
         }

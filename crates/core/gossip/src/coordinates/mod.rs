@@ -47,9 +47,15 @@ impl Coordinates {
         }
         let newest = round_trip.as_secs_f64().max(DISTANCE_MIN);
         let peer = self.peers.entry(node);
-        let peer = peer.or_insert(Peer { coordinate: other, round_trips: [newest; 3] });
+        let peer = peer.or_insert(Peer {
+            coordinate: other,
+            round_trips: [newest; 3],
+        });
         let [second, third, _] = peer.round_trips;
-        *peer = Peer { coordinate: other, round_trips: [newest, second, third] };
+        *peer = Peer {
+            coordinate: other,
+            round_trips: [newest, second, third],
+        };
         // The median ignores a single late answer.
         let mut sorted = peer.round_trips;
         sorted.order_by(f64::total_cmp);
@@ -69,7 +75,12 @@ impl Coordinates {
 
         // Without gravity, the whole pool would drift away from the origin.
         let origin = Coordinate::default();
-        push(own, &origin, -(predicted(own, &origin) / GRAVITY_SCALE).powi(2), 0);
+        push(
+            own,
+            &origin,
+            -(predicted(own, &origin) / GRAVITY_SCALE).powi(2),
+            0,
+        );
         if !is_plausible(own) {
             (self.own, self.residuals) = Default::default();
         }
@@ -87,12 +98,17 @@ fn push(own: &mut Coordinate, other: &Coordinate, force: f64, seed: u64) {
         direction = direction.map(|_| f64::from(rng.next_u32().cast_signed()));
     }
     let scale = force / length(&direction);
-    own.vec.iter_mut().zip(direction).for_each(|(place, part)| *place += part * scale);
+    own.vec
+        .iter_mut()
+        .zip(direction)
+        .for_each(|(place, part)| *place += part * scale);
 }
 
 fn predicted(one: &Coordinate, other: &Coordinate) -> f64 {
     let plain = distance(one, other);
-    Some(plain + one.adjustment + other.adjustment).filter(|sum| *sum > 0.0).unwrap_or(plain)
+    Some(plain + one.adjustment + other.adjustment)
+        .filter(|sum| *sum > 0.0)
+        .unwrap_or(plain)
 }
 
 fn distance(one: &Coordinate, other: &Coordinate) -> f64 {
@@ -101,7 +117,10 @@ fn distance(one: &Coordinate, other: &Coordinate) -> f64 {
 
 fn difference(one: &Coordinate, other: &Coordinate) -> [f64; DIMENSIONS] {
     let mut parts = one.vec;
-    parts.iter_mut().zip(other.vec).for_each(|(part, other)| *part -= other);
+    parts
+        .iter_mut()
+        .zip(other.vec)
+        .for_each(|(part, other)| *part -= other);
     parts
 }
 
@@ -111,7 +130,12 @@ fn length(parts: &[f64; DIMENSIONS]) -> f64 {
 
 /// False also for numbers that are not finite.
 fn is_plausible(coordinate: &Coordinate) -> bool {
-    let Coordinate { vec, error, adjustment, height } = coordinate;
+    let Coordinate {
+        vec,
+        error,
+        adjustment,
+        height,
+    } = coordinate;
     let is_near = |seconds: &f64| seconds.abs() <= GRAVITY_SCALE;
     vec.iter().chain([adjustment, height]).all(is_near) && (0.0..=ERROR_MAX).contains(error)
 }
@@ -144,12 +168,19 @@ mod tests {
         };
         for (one, other) in (0..60).flat_map(|_| pairs()) {
             let theirs = nodes[other].own;
-            nodes[one].measure(other.to_string().as_str().into(), theirs, round_trip(one, other));
+            nodes[one].measure(
+                other.to_string().as_str().into(),
+                theirs,
+                round_trip(one, other),
+            );
         }
         for (one, other) in pairs() {
             let real = round_trip(one, other).as_secs_f64();
             let found = predicted(&nodes[one].own, &nodes[other].own);
-            assert!((found - real).abs() < 0.002 + real / 10.0, "{found} for {real}");
+            assert!(
+                (found - real).abs() < 0.002 + real / 10.0,
+                "{found} for {real}"
+            );
         }
     }
 

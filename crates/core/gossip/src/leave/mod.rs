@@ -30,7 +30,11 @@ pub(crate) fn begin(state: &mut State) {
     }
     let name = state.local.name.clone();
     let time = state.members.clock.advance(true);
-    let intent = LeaveIntent { time, node: &name, prune: false };
+    let intent = LeaveIntent {
+        time,
+        node: &name,
+        prune: false,
+    };
     let id = spread_user(state, Topic::Intent, &intent.encode());
     enter(state, Stage::SendingIntent(id), state.timing.leave_timeout);
     members::on_leave_intent(state, &intent);
@@ -44,7 +48,11 @@ pub(crate) fn advance(state: &mut State) {
     match state.local.stage {
         Stage::SendingIntent(id) if is_over || is_sent(id) => {
             let (incarnation, name) = (state.local.incarnation, state.local.name.clone());
-            let accusation = Accusation { incarnation, node: &name, from: &name };
+            let accusation = Accusation {
+                incarnation,
+                node: &name,
+                from: &name,
+            };
             let id = spread(state, &Message::Dead(accusation));
             enter(state, Stage::SendingEnd(id), state.timing.leave_timeout);
         }

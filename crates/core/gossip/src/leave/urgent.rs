@@ -29,19 +29,32 @@ const VOUCH_AHEAD: u64 = 1024;
 
 /// Begins an absence, or begins it again.
 pub(crate) fn reappear(state: &mut State, tags: Tags) {
-    state.local.absence = Some(Absence { tags, reports_left: FAILURE_REPORTS });
+    state.local.absence = Some(Absence {
+        tags,
+        reports_left: FAILURE_REPORTS,
+    });
     continue_absence(state);
 }
 
 pub(crate) fn continue_absence(state: &mut State) {
-    let absence = state.local.absence.take().filter(|_| state.local.stage.is_member());
-    let Some(Absence { tags, reports_left }) = absence else { return };
+    let absence = state
+        .local
+        .absence
+        .take()
+        .filter(|_| state.local.stage.is_member());
+    let Some(Absence { tags, reports_left }) = absence else {
+        return;
+    };
     let Some(reports_left) = reports_left.checked_sub(1) else {
         replace_tags(state, tags);
         return announce(state);
     };
     let (incarnation, name) = (state.local.incarnation, state.local.name.clone());
-    let failure = Message::Dead(Accusation { incarnation, node: &name, from: ABSENCE });
+    let failure = Message::Dead(Accusation {
+        incarnation,
+        node: &name,
+        from: ABSENCE,
+    });
     send_to_all(state, vec![failure.encode()]);
     state.local.absence = Some(Absence { tags, reports_left });
     state.start_timer(Timer::Absence, REPORT_INTERVAL);
@@ -70,14 +83,22 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
         return;
     }
     let time = state.members.clock.advance(true);
-    let intent = LeaveIntent { time, node: name, prune: false };
+    let intent = LeaveIntent {
+        time,
+        node: name,
+        prune: false,
+    };
     let encoded = intent.encode();
     let mut messages = vec![Message::User(&encoded).encode()];
     if members::on_leave_intent(state, &intent) {
         spread_user(state, Topic::Intent, &encoded);
     }
     if let Some(incarnation) = state.nodes.get(name).map(|node| node.incarnation) {
-        let accusation = Accusation { incarnation, node: name, from: &from };
+        let accusation = Accusation {
+            incarnation,
+            node: name,
+            from: &from,
+        };
         liveness::on_dead(state, &accusation);
         messages.push(Message::Dead(accusation).encode());
     }
@@ -88,12 +109,20 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
 /// agent still lists its name as left, and the member itself never hears of that.
 pub(crate) fn vouch_for(state: &mut State, name: &str) {
     let is_it = |member: &&Member| *member.name == *name;
-    if state.members.iter().find(is_it).is_none_or(|member| member.status != MemberStatus::Alive) {
+    if state
+        .members
+        .iter()
+        .find(is_it)
+        .is_none_or(|member| member.status != MemberStatus::Alive)
+    {
         return;
     }
     let clock = &mut state.members.clock;
     clock.observe(clock.now().saturating_add(VOUCH_AHEAD));
-    let intent = JoinIntent { time: clock.advance(false), node: name };
+    let intent = JoinIntent {
+        time: clock.advance(false),
+        node: name,
+    };
     let encoded = intent.encode();
     if members::on_join_intent(state, &intent) {
         spread_user(state, Topic::Intent, &encoded);

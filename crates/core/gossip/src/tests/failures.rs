@@ -17,7 +17,9 @@ fn an_answer_that_waited_during_a_pause_counts() {
     world.network.is_open = |_, _| (false, false);
     let last_chances = |world: &World| {
         let node = world.nodes[0].pool.state.nodes.get("n1").unwrap();
-        node.suspicion.as_ref().map_or(0, |suspicion| suspicion.last_chances)
+        node.suspicion
+            .as_ref()
+            .map_or(0, |suspicion| suspicion.last_chances)
     };
     world.run_until(seconds(10.0), |world| last_chances(world) == 2);
     // The node would be declared dead within 50 ms, but then the process stops.
@@ -26,7 +28,13 @@ fn an_answer_that_waited_during_a_pause_counts() {
     let mut receive = |message: Message<'_>| {
         let bytes = state_envelope().seal_packet(message.encode(), [0; 12]);
         world.now += seconds(0.01);
-        world.step(0, Input::Packet { from: address(1), bytes });
+        world.step(
+            0,
+            Input::Packet {
+                from: address(1),
+                bytes,
+            },
+        );
     };
     // Other packets wait before the answer.
     (0..10).for_each(|_| receive(Message::Nack(0)));
@@ -86,7 +94,10 @@ fn nodes_that_fail_together_are_noticed_soon() {
             .collect();
         times.sort_unstable();
         // The news of a suspicion may be late now and then.
-        assert!(times[times.len() * 3 / 4] < seconds(limit), "{failed} of {count}: {times:?}");
+        assert!(
+            times[times.len() * 3 / 4] < seconds(limit),
+            "{failed} of {count}: {times:?}"
+        );
     }
 }
 
@@ -109,7 +120,10 @@ fn a_node_that_was_cut_off_makes_others_blame_nobody() {
             let mut world = cut_off(count, time, seed);
             world.run(seconds(30.0));
             let mut failures = world.nodes[1..].iter().flat_map(|node| &node.failures);
-            assert!(failures.all(|name| **name == *"n0"), "{count} nodes, SEED={seed}");
+            assert!(
+                failures.all(|name| **name == *"n0"),
+                "{count} nodes, SEED={seed}"
+            );
         }
     }
 }
@@ -159,10 +173,20 @@ fn news_is_not_spent_on_nodes_that_have_stopped_for_good() {
             world.step(3, Input::Stopped(name(stopped).as_str().into()));
         }
         world.run(seconds(0.2));
-        world.step(4, Input::SendEvent { name: "deploy".to_owned(), payload: Vec::new() });
+        world.step(
+            4,
+            Input::SendEvent {
+                name: "deploy".to_owned(),
+                payload: Vec::new(),
+            },
+        );
         world.run(seconds(3.0));
         for at in [3, 5, 6, 7] {
-            assert_eq!(world.nodes[at].user_events.len(), 1, "SEED={seed} node {at}");
+            assert_eq!(
+                world.nodes[at].user_events.len(),
+                1,
+                "SEED={seed} node {at}"
+            );
         }
     }
 }
@@ -172,8 +196,11 @@ fn news_is_not_spent_on_nodes_that_have_stopped_for_good() {
 fn a_member_that_left_before_this_node_started_is_alive_when_it_returns() {
     let mut world = World::new(0);
     world.start(1);
-    let left =
-        SerfState { status_times: vec![("n1", 900)], left: vec!["n1"], ..Default::default() };
+    let left = SerfState {
+        status_times: vec![("n1", 900)],
+        left: vec!["n1"],
+        ..Default::default()
+    };
     members::merge(&mut world.nodes[0].pool.state, &left).unwrap();
     let pool = world.pool(config(1));
     let at = world.add(pool, address(1));

@@ -35,7 +35,10 @@ pub fn share(description: NodeDescription) -> Arc<NodeDescription> {
 
 /// The seeds of a test: `SEED`, or the first few.
 fn seeds(count: u64) -> Vec<u64> {
-    match std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()) {
+    match std::env::var("SEED")
+        .ok()
+        .and_then(|seed| seed.parse().ok())
+    {
         Some(seed) => vec![seed],
         None => (0..count).collect(),
     }
@@ -44,7 +47,10 @@ fn seeds(count: u64) -> Vec<u64> {
 /// Each value with each seed.
 fn with_seeds<T: Copy>(values: &[T]) -> Vec<(T, u64)> {
     let seeds = seeds(5);
-    values.iter().flat_map(|value| seeds.iter().map(|seed| (*value, *seed))).collect()
+    values
+        .iter()
+        .flat_map(|value| seeds.iter().map(|seed| (*value, *seed)))
+        .collect()
 }
 
 #[test]
@@ -74,7 +80,10 @@ fn a_killed_node_is_noticed_by_all_within_seconds() {
             assert_eq!(world.count(MemberEvent::Failed), count - 1, "SEED={seed}");
         }
         times.sort();
-        assert!(times[times.len() / 2] <= seconds(3.0), "{count} nodes: {times:?}");
+        assert!(
+            times[times.len() / 2] <= seconds(3.0),
+            "{count} nodes: {times:?}"
+        );
     }
 }
 
@@ -103,10 +112,16 @@ fn a_node_that_was_stopped_for_long_blames_nobody() {
         world.run(seconds(10.0));
         world.pause(2, seconds(30.0));
         world.run(seconds(29.0));
-        assert!((0..5).all(|at| at == 2 || world.status(at, "n2") == Some(Failed)), "SEED={seed}");
+        assert!(
+            (0..5).all(|at| at == 2 || world.status(at, "n2") == Some(Failed)),
+            "SEED={seed}"
+        );
         world.run_until(seconds(15.0), |world| world.is_converged(5));
         assert!(world.nodes[2].failures.is_empty(), "SEED={seed}");
-        assert!(matches!(world.nodes[2].notices[..], [Notice::Paused(_), ..]), "SEED={seed}");
+        assert!(
+            matches!(world.nodes[2].notices[..], [Notice::Paused(_), ..]),
+            "SEED={seed}"
+        );
     }
 }
 
@@ -116,16 +131,35 @@ fn a_node_contradicts_the_claim_that_it_failed() {
     world.start(3);
     world.run(seconds(5.0));
     for (node, incarnation) in [("n1", 1), ("n1", 20)] {
-        let accusation = Accusation { incarnation, node, from: "n2" };
+        let accusation = Accusation {
+            incarnation,
+            node,
+            from: "n2",
+        };
         for message in [Message::Suspect(accusation), Message::Dead(accusation)] {
             let bytes = state_envelope().seal_packet(message.encode(), [0; 12]);
-            world.step(0, Input::Packet { from: address(2), bytes });
+            world.step(
+                0,
+                Input::Packet {
+                    from: address(2),
+                    bytes,
+                },
+            );
             world.run(seconds(2.0));
             assert!(world.is_converged(3));
         }
     }
     assert!(matches!(&world.nodes[1].notices[..], [Notice::Accused { by }, ..] if **by == *"n2"));
-    assert!(world.nodes[0].pool.state.nodes.get("n1").unwrap().incarnation > 20);
+    assert!(
+        world.nodes[0]
+            .pool
+            .state
+            .nodes
+            .get("n1")
+            .unwrap()
+            .incarnation
+            > 20
+    );
 }
 
 fn state_envelope() -> wire::envelope::Envelope {
@@ -218,7 +252,10 @@ fn a_node_comes_back_with_another_address() {
         world.run(seconds(5.0));
         world.kill(1);
         world.run(seconds(wait));
-        let moved = PoolConfig { address: address(9), ..config(1) };
+        let moved = PoolConfig {
+            address: address(9),
+            ..config(1)
+        };
         let pool = world.pool(moved);
         let at = world.add(pool, address(9));
         world.join(at, 0);
@@ -249,17 +286,36 @@ fn of_two_living_nodes_with_one_name_the_first_stays() {
     world.run(seconds(60.0));
     for node in [0, 1, 2, 3] {
         let members = world.nodes[node].pool.members();
-        assert!(members.into_iter().all(|member| member.address != address(DUPLICATE)));
+        assert!(
+            members
+                .into_iter()
+                .all(|member| member.address != address(DUPLICATE))
+        );
     }
     assert_eq!(world.count(MemberEvent::Failed), 0);
-    let conflict = |other, address| Notice::NameConflict { name: "n1".into(), address, other };
-    assert!(world.nodes[0].notices.contains(&conflict(address(DUPLICATE), address(1))));
-    assert!(world.nodes[at].notices.contains(&conflict(address(1), address(DUPLICATE))));
+    let conflict = |other, address| Notice::NameConflict {
+        name: "n1".into(),
+        address,
+        other,
+    };
+    assert!(
+        world.nodes[0]
+            .notices
+            .contains(&conflict(address(DUPLICATE), address(1)))
+    );
+    assert!(
+        world.nodes[at]
+            .notices
+            .contains(&conflict(address(1), address(DUPLICATE)))
+    );
 }
 
 /// Adds a second node with the name of node 1, which joins node 0.
 fn add_duplicate(world: &mut World) -> usize {
-    let pool = world.pool(PoolConfig { address: address(DUPLICATE), ..config(1) });
+    let pool = world.pool(PoolConfig {
+        address: address(DUPLICATE),
+        ..config(1)
+    });
     let at = world.add(pool, address(DUPLICATE));
     world.join(at, 0);
     at
@@ -277,13 +333,23 @@ fn the_end_of_a_duplicate_does_not_disturb_the_first_one() {
         world.run_until(seconds(40.0), |world| world.is_converged(count));
         let at = add_duplicate(&mut world);
         world.run(seconds(4.0));
-        assert_eq!(world.nodes[at].pool.state.local.name_holder, Some(address(1)), "SEED={seed}");
+        assert_eq!(
+            world.nodes[at].pool.state.local.name_holder,
+            Some(address(1)),
+            "SEED={seed}"
+        );
         world.step(at, Input::Leave);
         world.run_until(seconds(8.0), |world| world.nodes[at].has_left);
         world.kill(at);
         world.run(seconds(60.0));
         assert!(world.is_converged(count), "SEED={seed}");
-        assert_eq!((world.count(MemberEvent::Left), world.count(MemberEvent::Failed)), (0, 0));
+        assert_eq!(
+            (
+                world.count(MemberEvent::Left),
+                world.count(MemberEvent::Failed)
+            ),
+            (0, 0)
+        );
     }
 }
 
@@ -302,8 +368,14 @@ fn the_loud_farewell_of_a_duplicate_is_checked_first() {
         world.kill(at);
         world.run(seconds(60.0));
         assert!(world.is_converged(count), "SEED={seed}");
-        let ended = world.nodes[..count].iter().map(|node| node.failures.len()).sum::<usize>();
-        assert_eq!((world.count(MemberEvent::Joined), ended), (count * (count - 1) + count - 1, 0));
+        let ended = world.nodes[..count]
+            .iter()
+            .map(|node| node.failures.len())
+            .sum::<usize>();
+        assert_eq!(
+            (world.count(MemberEvent::Joined), ended),
+            (count * (count - 1) + count - 1, 0)
+        );
     }
 }
 
@@ -323,7 +395,10 @@ fn a_duplicate_takes_the_name_once_the_first_one_has_gone() {
         world.run_until(seconds(15.0), |world| world.is_converged(4));
         world.run(seconds(60.0));
         assert!(world.is_converged(4), "SEED={seed}");
-        assert_eq!(world.nodes[at].pool.state.local.name_holder, None, "SEED={seed}");
+        assert_eq!(
+            world.nodes[at].pool.state.local.name_holder, None,
+            "SEED={seed}"
+        );
     }
 }
 
@@ -332,23 +407,41 @@ fn another_spelling_of_a_name_does_not_join() {
     let mut world = World::new(0);
     world.start(3);
     world.run(seconds(5.0));
-    let pool = world.pool(PoolConfig { name: "N1".into(), address: address(9), ..config(1) });
+    let pool = world.pool(PoolConfig {
+        name: "N1".into(),
+        address: address(9),
+        ..config(1)
+    });
     let at = world.add(pool, address(9));
     world.join(at, 0);
     world.run(seconds(5.0));
     let (_, reason) = &world.nodes[at].joins[0].failures[0];
-    assert_eq!(reason, "the node refuses: N1 has the same name as n1, apart from case");
+    assert_eq!(
+        reason,
+        "the node refuses: N1 has the same name as n1, apart from case"
+    );
     assert_eq!(world.nodes[0].pool.members().count(), 3);
 }
 
 #[test]
 fn a_node_whose_tags_break_a_rule_does_not_join() {
     let tags = |dc: &str, id: &str| {
-        Tags::new(&[("dc", dc), ("id", id)].map(|(key, value)| (key.into(), value.into())).into())
+        Tags::new(
+            &[("dc", dc), ("id", id)]
+                .map(|(key, value)| (key.into(), value.into()))
+                .into(),
+        )
     };
     let start = |world: &mut World, number: usize, tags: Tags| {
-        let tag_rules = TagRules { same: Some("dc"), unique: Some("id") };
-        let pool = world.pool(PoolConfig { tags, tag_rules, ..config(number) });
+        let tag_rules = TagRules {
+            same: Some("dc"),
+            unique: Some("id"),
+        };
+        let pool = world.pool(PoolConfig {
+            tags,
+            tag_rules,
+            ..config(number)
+        });
         world.add(pool, address(number))
     };
     for (dc, id, refusal) in [
@@ -358,7 +451,11 @@ fn a_node_whose_tags_break_a_rule_does_not_join() {
     ] {
         let mut world = World::new(0);
         for number in 0..3 {
-            start(&mut world, number, tags("dc1", &number.to_string()).unwrap());
+            start(
+                &mut world,
+                number,
+                tags("dc1", &number.to_string()).unwrap(),
+            );
             world.join(number, 0);
         }
         world.run(seconds(5.0));
@@ -368,7 +465,14 @@ fn a_node_whose_tags_break_a_rule_does_not_join() {
         let failures = world.nodes[at].joins.last().unwrap().failures.clone();
         let reasons: Vec<_> = failures.into_iter().map(|(_, reason)| reason).collect();
         let expected = format!("the node refuses: {refusal}");
-        assert_eq!(reasons, if refusal.is_empty() { vec![] } else { vec![expected] });
+        assert_eq!(
+            reasons,
+            if refusal.is_empty() {
+                vec![]
+            } else {
+                vec![expected]
+            }
+        );
         let members = if refusal.is_empty() { 4 } else { 3 };
         assert_eq!(world.nodes[0].pool.members().count(), members, "{refusal}");
     }
@@ -377,13 +481,18 @@ fn a_node_whose_tags_break_a_rule_does_not_join() {
 #[test]
 fn only_nodes_of_allowed_networks_take_part() {
     // The addresses of the first four nodes.
-    let networks =
-        AllowedNetworks { networks: vec!["10.0.0.0/30".parse().unwrap()], setting: "networks" };
+    let networks = AllowedNetworks {
+        networks: vec!["10.0.0.0/30".parse().unwrap()],
+        setting: "networks",
+    };
     for seed in seeds(5) {
         let mut world = World::new(seed);
         for number in 0..3 {
             let allowed_networks = networks.clone();
-            let pool = world.pool(PoolConfig { allowed_networks, ..config(number) });
+            let pool = world.pool(PoolConfig {
+                allowed_networks,
+                ..config(number)
+            });
             world.add(pool, address(number));
             world.join(number, 0);
         }
@@ -399,10 +508,15 @@ fn only_nodes_of_allowed_networks_take_part() {
         world.run(seconds(90.0));
         for at in 0..3 {
             let members = world.nodes[at].pool.members();
-            let members: Vec<_> = members.map(|member| (&*member.name, member.status)).collect();
+            let members: Vec<_> = members
+                .map(|member| (&*member.name, member.status))
+                .collect();
             let expected = ["n0", "n1", "n2", "n3"].map(|name| (name, Alive));
             assert_eq!(members, expected, "SEED={seed}");
-            let refused = Notice::NotAllowed { address: address(4).ip(), setting: "networks" };
+            let refused = Notice::NotAllowed {
+                address: address(4).ip(),
+                setting: "networks",
+            };
             assert!(world.nodes[at].notices.contains(&refused), "SEED={seed}");
         }
         for (at, expected) in [
@@ -419,8 +533,14 @@ fn only_nodes_of_allowed_networks_take_part() {
 fn a_outsider_learns_nothing_by_another_address() {
     let mut world = World::new(0);
     let networks = vec!["10.0.0.0/31".parse().unwrap()];
-    let allowed_networks = AllowedNetworks { networks, ..AllowedNetworks::default() };
-    let pool = world.pool(PoolConfig { allowed_networks, ..config(0) });
+    let allowed_networks = AllowedNetworks {
+        networks,
+        ..AllowedNetworks::default()
+    };
+    let pool = world.pool(PoolConfig {
+        allowed_networks,
+        ..config(0)
+    });
     world.add(pool, address(0));
     let mut outsider = world.pool(config(4));
     let joining = outsider.step(seconds(1.0), Input::Join(JoinId(1), vec![address(0)]));
@@ -428,15 +548,24 @@ fn a_outsider_learns_nothing_by_another_address() {
         Effect::OpenStream { request, .. } => Some(request),
         _ => None,
     });
-    let input = Input::Request { from: address(1), bytes: request.unwrap() };
+    let input = Input::Request {
+        from: address(1),
+        bytes: request.unwrap(),
+    };
     let effects = world.nodes[0].pool.step(seconds(2000.0), input);
     let answer = effects.iter().find_map(|effect| match effect {
         Effect::Answer(Some(answer)) => Some(answer),
         _ => None,
     });
-    let message = state_envelope().open_stream(answer.unwrap(), false).unwrap().into_owned();
+    let message = state_envelope()
+        .open_stream(answer.unwrap(), false)
+        .unwrap()
+        .into_owned();
     let message = wire::stream::StreamMessage::decode(&message).unwrap();
-    assert!(matches!(message, wire::stream::StreamMessage::Error(_)), "{message:?}");
+    assert!(
+        matches!(message, wire::stream::StreamMessage::Error(_)),
+        "{message:?}"
+    );
     assert_eq!(world.nodes[0].pool.members().count(), 1);
 }
 
@@ -469,7 +598,10 @@ fn an_operator_removes_a_failed_member() {
     let mut world = World::new(0);
     world.start(4);
     world.run(seconds(5.0));
-    let force_leave = |prune| Input::ForceLeave { name: "n1".into(), prune };
+    let force_leave = |prune| Input::ForceLeave {
+        name: "n1".into(),
+        prune,
+    };
     world.step(0, force_leave(true));
     world.run(seconds(10.0));
     assert!(world.is_converged(4), "a living member stays");
@@ -491,8 +623,10 @@ fn new_tags_reach_all() {
     let tags = Tags::new(&BTreeMap::from([("dc".into(), "dc2".into())])).unwrap();
     world.step(3, Input::SetTags(tags.clone()));
     let has_tags = |world: &World| {
-        let has =
-            |pool: &Pool| pool.members().any(|member| *member.name == *"n3" && member.tags == tags);
+        let has = |pool: &Pool| {
+            pool.members()
+                .any(|member| *member.name == *"n3" && member.tags == tags)
+        };
         world.nodes.iter().all(|node| has(&node.pool))
     };
     world.run_until(seconds(2.0), has_tags);
@@ -511,9 +645,15 @@ fn ended_members_are_reaped() {
     world.step(2, Input::Leave);
     world.run(seconds(30.0));
     world.kill(2);
-    assert_eq!((world.status(0, "n1"), world.status(0, "n2")), (Some(Failed), Some(Left)));
+    assert_eq!(
+        (world.status(0, "n1"), world.status(0, "n2")),
+        (Some(Failed), Some(Left))
+    );
     world.run(seconds(35.0));
-    assert_eq!((world.status(0, "n1"), world.status(0, "n2")), (Some(Failed), None));
+    assert_eq!(
+        (world.status(0, "n1"), world.status(0, "n2")),
+        (Some(Failed), None)
+    );
     world.run(seconds(60.0));
     assert_eq!(world.status(0, "n1"), None);
 }
@@ -542,7 +682,10 @@ fn the_join_of_a_newcomer_does_not_show_the_pool() {
         let pool = world.pool(config(number));
         world.add(pool, address(number))
     });
-    world.step(newcomer, Input::Join(JoinId(1), vec![address(waiting), address(0)]));
+    world.step(
+        newcomer,
+        Input::Join(JoinId(1), vec![address(waiting), address(0)]),
+    );
     world.network.is_open = |_, _| (false, true);
     world.run(seconds(0.1));
     let node = &world.nodes[waiting];
@@ -564,7 +707,11 @@ fn other_pools_change_nothing() {
     ];
     let mut world = World::new(0);
     for (number, (label, key)) in pools.into_iter().enumerate() {
-        let config = PoolConfig { label: label.into(), keyring: key.into(), ..config(number) };
+        let config = PoolConfig {
+            label: label.into(),
+            keyring: key.into(),
+            ..config(number)
+        };
         let pool = world.pool(config);
         world.add(pool, address(number));
     }
@@ -575,12 +722,20 @@ fn other_pools_change_nothing() {
     }
     for node in &world.nodes {
         assert_eq!(node.pool.members().count(), 1);
-        assert!(node.joins.iter().all(|join| join.reached.is_empty() && join.failures.len() == 1));
+        assert!(
+            node.joins
+                .iter()
+                .all(|join| join.reached.is_empty() && join.failures.len() == 1)
+        );
     }
     // Those who could know it learn the reason.
     let reason = |at: usize| world.nodes[at].joins[0].failures[0].1.clone();
     assert!(reason(3).contains("this agent has no key"), "{}", reason(3));
-    assert!(reason(2).contains("a different gossip key"), "{}", reason(2));
+    assert!(
+        reason(2).contains("a different gossip key"),
+        "{}",
+        reason(2)
+    );
     assert_eq!(reason(1), "closed");
 }
 
@@ -588,7 +743,10 @@ fn other_pools_change_nothing() {
 fn pools_with_a_key_work() {
     let mut world = World::new(0);
     for number in 0..3 {
-        let config = PoolConfig { keyring: GossipKey::new(&[7; 16]).into(), ..config(number) };
+        let config = PoolConfig {
+            keyring: GossipKey::new(&[7; 16]).into(),
+            ..config(number)
+        };
         let pool = world.pool(config);
         world.add(pool, address(number));
         world.join(number, 0);
@@ -605,17 +763,31 @@ fn an_event_reaches_each_other_node_once() {
         for number in 0..12 {
             // The largest event has the least room here.
             let (label, key) = ("x".repeat(LABEL_BYTES_MAX), GossipKey::new(&[7; 16]));
-            let pool = world.pool(PoolConfig { label, keyring: key.into(), ..config(number) });
+            let pool = world.pool(PoolConfig {
+                label,
+                keyring: key.into(),
+                ..config(number)
+            });
             world.add(pool, address(number));
             world.join(number, 0);
         }
         world.run_until(seconds(5.0), |world| world.is_converged(12));
         world.network.loss = 10;
         let (name, payload) = ("deploy".to_owned(), vec![7; EVENT_BYTES_MAX - 6]);
-        world.step(3, Input::SendEvent { name: name.clone(), payload: payload.clone() });
+        world.step(
+            3,
+            Input::SendEvent {
+                name: name.clone(),
+                payload: payload.clone(),
+            },
+        );
         world.run(seconds(10.0));
         for (number, node) in world.nodes.iter().enumerate() {
-            let event = UserEvent { time: 2, name: name.clone(), payload: payload.clone() };
+            let event = UserEvent {
+                time: 2,
+                name: name.clone(),
+                payload: payload.clone(),
+            };
             let expected = if number == 3 { vec![] } else { vec![event] };
             assert_eq!(node.user_events, expected, "SEED={seed} node {number}");
         }
@@ -631,14 +803,25 @@ fn events_of_other_agents_are_passed_on_once() {
     let event = b"\x08\x03\x82\xa5LTime\x05\xa4Name\xa6deploy";
     for _ in 0..3 {
         let bytes = state_envelope().seal_packet(event.to_vec(), [0; 12]);
-        world.step(0, Input::Packet { from: address(7), bytes });
+        world.step(
+            0,
+            Input::Packet {
+                from: address(7),
+                bytes,
+            },
+        );
         world.run(seconds(0.0));
     }
     assert_eq!(world.nodes[0].pool.state.members.events.clock.now(), 6);
     assert!(world.nodes[0].sent_bytes > before[0]);
     world.run(seconds(10.0));
     assert_eq!(world.nodes[1].pool.state.members.events.clock.now(), 6);
-    assert!(world.nodes.iter().all(|node| node.pool.state.broadcasts.is_empty()));
+    assert!(
+        world
+            .nodes
+            .iter()
+            .all(|node| node.pool.state.broadcasts.is_empty())
+    );
 }
 
 #[test]
@@ -646,8 +829,17 @@ fn intents_before_a_node_is_known_count_later() {
     let mut world = World::new(0);
     world.start(2);
     world.run(seconds(5.0));
-    let leave = LeaveIntent { time: 900, node: "n2", prune: false }.encode();
-    let join = JoinIntent { time: 901, node: "n2" }.encode();
+    let leave = LeaveIntent {
+        time: 900,
+        node: "n2",
+        prune: false,
+    }
+    .encode();
+    let join = JoinIntent {
+        time: 901,
+        node: "n2",
+    }
+    .encode();
     let state = &mut world.nodes[0].pool.state;
     messages::on_message(state, &leave).unwrap();
     messages::on_message(state, &join).unwrap();
@@ -703,13 +895,22 @@ fn after_any_faults_all_agree() {
                 (Some(at), 3) => world.pause(at, seconds(5.0)),
                 (Some(at), 4) => {
                     let name = name(world.random(6));
-                    world.step(at, Input::ForceLeave { name, prune: node % 2 == 0 });
+                    world.step(
+                        at,
+                        Input::ForceLeave {
+                            name,
+                            prune: node % 2 == 0,
+                        },
+                    );
                 }
                 (None, 0..=6) => {
                     // Every other time with a new address.
                     let at_address = if action % 2 == 0 { node } else { next_address };
                     next_address += 1;
-                    let moved = PoolConfig { address: address(at_address), ..config(node) };
+                    let moved = PoolConfig {
+                        address: address(at_address),
+                        ..config(node)
+                    };
                     let pool = world.pool(moved);
                     let at = world.add(pool, address(at_address));
                     for other in processes.iter().flatten() {
@@ -734,7 +935,10 @@ fn after_any_faults_all_agree() {
         for (node, process) in processes.iter().enumerate() {
             let mut running = processes.iter().flatten();
             let is_alive = |at: &usize| world.status(*at, &name(node)) == Some(Alive);
-            assert!(running.all(|at| is_alive(at) == process.is_some()), "SEED={seed} n{node}");
+            assert!(
+                running.all(|at| is_alive(at) == process.is_some()),
+                "SEED={seed} n{node}"
+            );
         }
     }
 }
@@ -749,7 +953,10 @@ fn urgent_news_reaches_a_whole_pool_before_gossip_could() {
     world.run(seconds(0.01));
     assert!(world.all_see(&name(1), Some(Left)));
     for node in world.nodes.iter().filter(|node| node.is_up) {
-        assert_eq!(node.pool.members().next().map(|member| &member.tags), Some(&tags));
+        assert_eq!(
+            node.pool.members().next().map(|member| &member.tags),
+            Some(&tags)
+        );
     }
 }
 

@@ -8,17 +8,31 @@ use crate::*;
 /// A node with the tags of an agent in a cluster.
 fn agent(number: usize) -> PoolConfig {
     let id = format!("{number:08x}-1111-2222-3333-444444444444");
-    let tags =
-        [("role", "node"), ("dc", "dc1"), ("segment", ""), ("id", &id), ("build", "1.22.2:")];
+    let tags = [
+        ("role", "node"),
+        ("dc", "dc1"),
+        ("segment", ""),
+        ("id", &id),
+        ("build", "1.22.2:"),
+    ];
     let versions = [("vsn", "2"), ("vsn_min", "2"), ("vsn_max", "3")];
     let all = tags.iter().chain(&versions);
-    let tags = all.map(|(name, value)| ((*name).into(), (*value).into())).collect();
-    PoolConfig { tags: Tags::new(&tags).unwrap(), ..config(number) }
+    let tags = all
+        .map(|(name, value)| ((*name).into(), (*value).into()))
+        .collect();
+    PoolConfig {
+        tags: Tags::new(&tags).unwrap(),
+        ..config(number)
+    }
 }
 
 /// The bytes that a node sends on average, since the last call.
 fn bytes_per_node(world: &mut World) -> usize {
-    let sent: usize = world.nodes.iter_mut().map(|node| std::mem::take(&mut node.sent_bytes)).sum();
+    let sent: usize = world
+        .nodes
+        .iter_mut()
+        .map(|node| std::mem::take(&mut node.sent_bytes))
+        .sum();
     sent / world.nodes.len()
 }
 
@@ -46,7 +60,9 @@ fn measure_the_start_of_a_large_pool() {
         world.run(seconds(10.0) / u32::try_from(count).unwrap());
     }
     let all = count * (count - 1);
-    let took = world.run_until(seconds(600.0), |world| world.count(MemberEvent::Joined) >= all);
+    let took = world.run_until(seconds(600.0), |world| {
+        world.count(MemberEvent::Joined) >= all
+    });
     assert!(world.is_converged(count));
     let first = world.nodes[0].sent_bytes;
     let bytes = bytes_per_node(&mut world);
@@ -65,7 +81,9 @@ fn measure_a_large_pool() {
     bytes_per_node(&mut world);
     world.run(seconds(60.0));
     let bytes = bytes_per_node(&mut world) / 60;
-    say(&format!("{count} nodes, nothing happens: {bytes} bytes per second and node"));
+    say(&format!(
+        "{count} nodes, nothing happens: {bytes} bytes per second and node"
+    ));
     assert_eq!(world.count(MemberEvent::Failed), 0);
 
     let mut times = Vec::new();
@@ -78,7 +96,9 @@ fn measure_a_large_pool() {
     }
     times.sort();
     let (median, longest) = (times[FAILURES / 2], times[FAILURES - 1]);
-    say(&format!("a node fails: all know it after {median:?}, at most {longest:?}"));
+    say(&format!(
+        "a node fails: all know it after {median:?}, at most {longest:?}"
+    ));
 
     let (old, joined) = (count - FAILURES, world.count(MemberEvent::Joined));
     for number in count..count + STARTS {
@@ -89,9 +109,13 @@ fn measure_a_large_pool() {
     }
     // Each new node learns of all others, and each old one of the new ones.
     let all = joined + STARTS * (old + STARTS - 1) + old * STARTS;
-    let took = world.run_until(seconds(60.0), |world| world.count(MemberEvent::Joined) >= all);
+    let took = world.run_until(seconds(60.0), |world| {
+        world.count(MemberEvent::Joined) >= all
+    });
     assert!(world.is_converged(old + STARTS));
-    say(&format!("{STARTS} more nodes start: all know all {took:?} after the last start"));
+    say(&format!(
+        "{STARTS} more nodes start: all know all {took:?} after the last start"
+    ));
 }
 
 const FAILURES: usize = 10;

@@ -57,9 +57,22 @@ pub struct Node {
 }
 
 enum Event {
-    Packet { to: SocketAddr, from: SocketAddr, bytes: Vec<u8> },
-    Request { to: SocketAddr, from: usize, id: ExchangeId, bytes: Vec<u8> },
-    Reply { to: usize, id: ExchangeId, reply: Result<Vec<u8>, String> },
+    Packet {
+        to: SocketAddr,
+        from: SocketAddr,
+        bytes: Vec<u8>,
+    },
+    Request {
+        to: SocketAddr,
+        from: usize,
+        id: ExchangeId,
+        bytes: Vec<u8>,
+    },
+    Reply {
+        to: usize,
+        id: ExchangeId,
+        reply: Result<Vec<u8>, String>,
+    },
 }
 
 pub fn address(number: usize) -> SocketAddr {
@@ -94,7 +107,11 @@ impl World {
             seed,
             now: Duration::from_secs(1000),
             nodes: Vec::new(),
-            network: Network { loss: 0, delay_ms_max: 2, is_open: |_, _| (true, true) },
+            network: Network {
+                loss: 0,
+                delay_ms_max: 2,
+                is_open: |_, _| (true, true),
+            },
             addresses: BTreeMap::new(),
             events: BTreeMap::new(),
             deadlines: BTreeSet::new(),
@@ -108,27 +125,60 @@ impl World {
     pub fn converged(seed: u64, count: usize, config: fn(usize) -> PoolConfig) -> Self {
         let mut world = World::new(seed);
         let configs: Vec<PoolConfig> = (0..count).map(config).collect();
-        let nodes = configs.iter().map(|PoolConfig { name, address, tags, .. }| {
-            let (meta, versions) = (tags.meta(), state::VERSIONS);
-            let node = Alive { incarnation: 1, node: name, address: *address, meta, versions };
-            NodeState { node, state: State::Alive }
-        });
-        let exchange = PushPull { is_join: true, nodes: nodes.collect(), user_state: &[] };
+        let nodes = configs.iter().map(
+            |PoolConfig {
+                 name,
+                 address,
+                 tags,
+                 ..
+             }| {
+                let (meta, versions) = (tags.meta(), state::VERSIONS);
+                let node = Alive {
+                    incarnation: 1,
+                    node: name,
+                    address: *address,
+                    meta,
+                    versions,
+                };
+                NodeState {
+                    node,
+                    state: State::Alive,
+                }
+            },
+        );
+        let exchange = PushPull {
+            is_join: true,
+            nodes: nodes.collect(),
+            user_state: &[],
+        };
         let state = StreamMessage::PushPull(exchange).encode();
         // One more node learns of all, and the others copy that.
         let mut observer = world.pool(config(count));
         let bytes = observer.state.envelope.seal_stream(state, [0; 12], true);
-        observer.step(world.now, Input::Request { from: address(0), bytes });
+        observer.step(
+            world.now,
+            Input::Request {
+                from: address(0),
+                bytes,
+            },
+        );
         for (number, config) in configs.into_iter().enumerate() {
             let mut pool = world.pool(config);
             let state = &mut pool.state;
-            state.nodes.copy(&observer.state.nodes, &state.local.name, &mut state.rng);
-            state.members.copy(&observer.state.members, &observer.state.local.name);
+            state
+                .nodes
+                .copy(&observer.state.nodes, &state.local.name, &mut state.rng);
+            state
+                .members
+                .copy(&observer.state.members, &observer.state.local.name);
             assert_eq!(state.members.iter().count(), count);
             state.broadcasts = Default::default();
             // As after a long time, not all exchange their states at once.
             let interval = exchanges::push_pull_interval(state).as_micros();
-            let after = world.random(interval.try_into().unwrap()).try_into().unwrap();
+            let after = world
+                .random(interval.try_into().unwrap())
+                .try_into()
+                .unwrap();
             state.start_timer(timers::Timer::PushPull, Duration::from_micros(after));
             world.add(pool, address(number));
         }
@@ -214,10 +264,20 @@ impl World {
                     self.schedule(Event::Packet { to, from, bytes });
                 }
             }
-            Effect::OpenStream { id, to, request: bytes, time_max } => {
+            Effect::OpenStream {
+                id,
+                to,
+                request: bytes,
+                time_max,
+            } => {
                 node.sent_bytes += bytes.len();
                 if self.is_open(at, to).1 {
-                    self.schedule(Event::Request { to, from: at, id, bytes });
+                    self.schedule(Event::Request {
+                        to,
+                        from: at,
+                        id,
+                        bytes,
+                    });
                 } else {
                     let reply = Err("no connection".into());
                     self.schedule_after(time_max, Event::Reply { to: at, id, reply });
@@ -247,12 +307,16 @@ impl World {
     }
 
     fn is_open(&self, from: usize, to: SocketAddr) -> (bool, bool) {
-        self.find(to).map_or((false, false), |to| (self.network.is_open)(from, to))
+        self.find(to)
+            .map_or((false, false), |to| (self.network.is_open)(from, to))
     }
 
     /// The running process with an address.
     fn find(&self, address: SocketAddr) -> Option<usize> {
-        self.addresses.get(&address).copied().filter(|at| self.nodes[*at].is_up)
+        self.addresses
+            .get(&address)
+            .copied()
+            .filter(|at| self.nodes[*at].is_up)
     }
 
     fn schedule(&mut self, event: Event) {
@@ -262,14 +326,18 @@ impl World {
 
     fn schedule_after(&mut self, delay: Duration, event: Event) {
         self.last_event += 1;
-        self.events.insert((self.now + delay, self.last_event), event);
+        self.events
+            .insert((self.now + delay, self.last_event), event);
     }
 
     /// Runs for some time.
     pub fn run(&mut self, time: Duration) {
         let end = self.now + time;
         loop {
-            let event = self.events.first_key_value().map_or(Duration::MAX, |(key, _)| key.0);
+            let event = self
+                .events
+                .first_key_value()
+                .map_or(Duration::MAX, |(key, _)| key.0);
             let deadline = self.deadlines.first().copied();
             let due = deadline.map_or(Duration::MAX, |(at, _)| at);
             if event.min(due) > end {
@@ -327,9 +395,14 @@ impl World {
         match event {
             Event::Packet { from, bytes, .. } => self.step(at, Input::Packet { from, bytes }),
             Event::Reply { id, reply, .. } => self.step(at, Input::Reply(id, reply)),
-            Event::Request { from, id, bytes, .. } => {
+            Event::Request {
+                from, id, bytes, ..
+            } => {
                 let address = self.nodes[from].address;
-                let request = Input::Request { from: address, bytes };
+                let request = Input::Request {
+                    from: address,
+                    bytes,
+                };
                 for effect in self.nodes[at].pool.step(self.now, request) {
                     self.carry_out(at, effect, Some((from, id)));
                 }
@@ -341,7 +414,9 @@ impl World {
     /// How one node sees another.
     pub fn status(&self, at: usize, name: &str) -> Option<MemberStatus> {
         let mut members = self.nodes[at].pool.members();
-        members.find(|member| *member.name == *name).map(|member| member.status)
+        members
+            .find(|member| *member.name == *name)
+            .map(|member| member.status)
     }
 
     /// Whether all running nodes see a member so.
@@ -352,9 +427,15 @@ impl World {
 
     pub fn is_converged(&self, count: usize) -> bool {
         let alive = |node: &Node| {
-            node.pool.members().filter(|member| member.status == MemberStatus::Alive).count()
+            node.pool
+                .members()
+                .filter(|member| member.status == MemberStatus::Alive)
+                .count()
         };
-        self.nodes.iter().filter(|node| node.is_up).all(|node| alive(node) == count)
+        self.nodes
+            .iter()
+            .filter(|node| node.is_up)
+            .all(|node| alive(node) == count)
     }
 
     /// All events of a kind, on all nodes.
@@ -367,7 +448,11 @@ impl World {
         let describe = |node: &Node| {
             let members = node.pool.members().take(10);
             let members = members.map(|member| format!("{}={:?}", member.name, member.status));
-            format!("{}: {}\n", node.address, members.collect::<Vec<_>>().join(" "))
+            format!(
+                "{}: {}\n",
+                node.address,
+                members.collect::<Vec<_>>().join(" ")
+            )
         };
         running.map(describe).collect()
     }

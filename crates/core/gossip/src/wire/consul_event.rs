@@ -28,7 +28,10 @@ pub struct ConsulEvent<'a> {
 impl<'a> ConsulEvent<'a> {
     /// None for any other event of the pool, and for a later version of the encoding.
     pub fn decode(name: &'a str, payload: &'a [u8]) -> Option<Self> {
-        let mut event = Self { name: name.strip_prefix(CONSUL_EVENT_PREFIX)?, ..Self::default() };
+        let mut event = Self {
+            name: name.strip_prefix(CONSUL_EVENT_PREFIX)?,
+            ..Self::default()
+        };
         let mut version = 0;
         let read = Reader::new(payload).record(|key, value| {
             match key {
@@ -59,7 +62,12 @@ impl<'a> ConsulEvent<'a> {
         fields.retain(|(_, value)| !value.is_empty());
         let mut payload = Vec::new();
         let writer = &mut Writer::new(&mut payload);
-        writer.map(fields.len() + 2).text("v").unsigned(VERSION).text(COPY).boolean(self.is_copy);
+        writer
+            .map(fields.len() + 2)
+            .text("v")
+            .unsigned(VERSION)
+            .text(COPY)
+            .boolean(self.is_copy);
         for (key, value) in fields {
             writer.text(key).bytes(value);
         }
@@ -91,7 +99,12 @@ mod tests {
         assert_eq!(ConsulEvent::decode(NAME, RECORDED), Some(event));
         assert_eq!(ConsulEvent::decode("deploy", RECORDED), None);
         assert_eq!(ConsulEvent::decode(NAME, br#"{"Version":1}"#), None);
-        let copy = ConsulEvent { service_filter: "web", tag_filter: "v1", is_copy: true, ..event };
+        let copy = ConsulEvent {
+            service_filter: "web",
+            tag_filter: "v1",
+            is_copy: true,
+            ..event
+        };
         let (name, payload) = copy.encode();
         assert_eq!(ConsulEvent::decode(&name, &payload), Some(copy));
     }
@@ -106,7 +119,11 @@ mod tests {
             bytes.truncate(cut.into());
             if let Some(event) = ConsulEvent::decode(NAME, &bytes) {
                 let (name, payload) = event.encode();
-                assert_eq!(ConsulEvent::decode(&name, &payload), Some(event), "{bytes:?}");
+                assert_eq!(
+                    ConsulEvent::decode(&name, &payload),
+                    Some(event),
+                    "{bytes:?}"
+                );
             }
         }
     }

@@ -18,7 +18,12 @@ pub struct Coordinate {
 impl Default for Coordinate {
     /// That of a node without measurements.
     fn default() -> Coordinate {
-        Coordinate { vec: [0.0; DIMENSIONS], error: ERROR_MAX, adjustment: 0.0, height: HEIGHT_MIN }
+        Coordinate {
+            vec: [0.0; DIMENSIONS],
+            error: ERROR_MAX,
+            adjustment: 0.0,
+            height: HEIGHT_MIN,
+        }
     }
 }
 
@@ -50,8 +55,17 @@ impl Coordinate {
         let mut out = Vec::with_capacity(ENCODED_BYTES);
         out.push(VERSION);
         let writer = &mut Writer::new(&mut out);
-        writer.map(4).text("Adjustment").float(self.adjustment).text("Error").float(self.error);
-        writer.text("Height").float(self.height).text("Vec").array(DIMENSIONS);
+        writer
+            .map(4)
+            .text("Adjustment")
+            .float(self.adjustment)
+            .text("Error")
+            .float(self.error);
+        writer
+            .text("Height")
+            .float(self.height)
+            .text("Vec")
+            .array(DIMENSIONS);
         self.vec.iter().for_each(|part| _ = writer.float(*part));
         out
     }

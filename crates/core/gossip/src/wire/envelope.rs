@@ -43,9 +43,16 @@ pub type NonceBytes = [u8; 12];
 impl GossipKey {
     /// A key of 16 or 32 bytes, for AES-128 or AES-256; none for another length.
     pub fn new(bytes: &[u8]) -> Option<Self> {
-        let algorithm = if bytes.len() == 16 { &AES_128_GCM } else { &AES_256_GCM };
+        let algorithm = if bytes.len() == 16 {
+            &AES_128_GCM
+        } else {
+            &AES_256_GCM
+        };
         let cipher = LessSafeKey::new(UnboundKey::new(algorithm, bytes).ok()?).into();
-        Some(Self { cipher, bytes: bytes.into() })
+        Some(Self {
+            cipher,
+            bytes: bytes.into(),
+        })
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -57,8 +64,12 @@ impl GossipKey {
         let mut sealed = plain;
         let nonce_value = Nonce::assume_unique_for_key(nonce);
         let sealing =
-            self.cipher.seal_in_place_append_tag(nonce_value, Aad::from(extra), &mut sealed);
-        assert!(sealing.is_ok(), "a message is shorter than the limit of AES-GCM, 64 GiB");
+            self.cipher
+                .seal_in_place_append_tag(nonce_value, Aad::from(extra), &mut sealed);
+        assert!(
+            sealing.is_ok(),
+            "a message is shorter than the limit of AES-GCM, 64 GiB"
+        );
         sealed.splice(..0, [UNPADDED].into_iter().chain(nonce));
         sealed
     }
@@ -68,7 +79,9 @@ impl GossipKey {
         let (nonce, rest) = rest.split_first_chunk().ok_or(WireError::Truncated)?;
         let mut plain = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let opened = self.cipher.open_in_place(nonce, Aad::from(extra), &mut plain);
+        let opened = self
+            .cipher
+            .open_in_place(nonce, Aad::from(extra), &mut plain);
         let mut len = opened.map_err(|_| WireError::OtherKey)?.len();
         if version == PADDED {
             let padding = plain.get(..len).and_then(|plain| plain.last());
@@ -90,12 +103,20 @@ impl Eq for GossipKey {}
 impl Envelope {
     /// An empty label is none. A longer label than 255 bytes cannot be written: it is cut.
     pub fn new(label: &str, keyring: Keyring) -> Self {
-        Self { label: label.bytes().take(LABEL_BYTES_MAX).collect(), keyring }
+        Self {
+            label: label.bytes().take(LABEL_BYTES_MAX).collect(),
+            keyring,
+        }
     }
 
     /// The bytes that a packet has besides its messages.
     pub fn packet_overhead_bytes(&self) -> usize {
-        self.label_header().len() + if self.keyring.keys.is_empty() { 0 } else { ENCRYPTION_BYTES }
+        self.label_header().len()
+            + if self.keyring.keys.is_empty() {
+                0
+            } else {
+                ENCRYPTION_BYTES
+            }
     }
 
     pub fn seal_packet(&self, plain: Vec<u8>, nonce: NonceBytes) -> Vec<u8> {
@@ -123,7 +144,11 @@ impl Envelope {
 
     /// Only the side that opens the connection writes the label; both authenticate it.
     pub fn seal_stream(&self, plain: Vec<u8>, nonce: NonceBytes, is_request: bool) -> Vec<u8> {
-        let mut out = if is_request { self.label_header() } else { Vec::new() };
+        let mut out = if is_request {
+            self.label_header()
+        } else {
+            Vec::new()
+        };
         let Some(key) = self.keyring.outgoing() else {
             out.extend(plain);
             return out;
@@ -144,7 +169,11 @@ impl Envelope {
         message: &'a [u8],
         is_request: bool,
     ) -> Result<Cow<'a, [u8]>, WireError> {
-        let body = if is_request { self.strip_label(message)? } else { message };
+        let body = if is_request {
+            self.strip_label(message)?
+        } else {
+            message
+        };
         let plain = match body.first() {
             Some(&tag::ENCRYPTED) => {
                 let (head, sealed) = body.split_at_checked(5).ok_or(WireError::Truncated)?;
@@ -175,18 +204,24 @@ impl Envelope {
 
     fn strip_label<'a>(&self, bytes: &'a [u8]) -> Result<&'a [u8], WireError> {
         let (label, rest) = match bytes {
-            [tag::LABEL, len, rest @ ..] => {
-                rest.split_at_checked((*len).into()).ok_or(WireError::Truncated)?
-            }
+            [tag::LABEL, len, rest @ ..] => rest
+                .split_at_checked((*len).into())
+                .ok_or(WireError::Truncated)?,
             _ => (&[][..], bytes),
         };
-        if label == self.label { Ok(rest) } else { Err(WireError::OtherLabel) }
+        if label == self.label {
+            Ok(rest)
+        } else {
+            Err(WireError::OtherLabel)
+        }
     }
 }
 
 /// The message behind its checksum, if it has one.
 fn checked(bytes: &[u8]) -> Result<&[u8], WireError> {
-    let [tag::CHECKSUM, rest @ ..] = bytes else { return Ok(bytes) };
+    let [tag::CHECKSUM, rest @ ..] = bytes else {
+        return Ok(bytes);
+    };
     let (sum, rest) = rest.split_first_chunk().ok_or(WireError::Truncated)?;
     if crc32fast::hash(rest) == u32::from_be_bytes(*sum) {
         Ok(rest)
@@ -196,7 +231,9 @@ fn checked(bytes: &[u8]) -> Result<&[u8], WireError> {
 }
 
 fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, WireError> {
-    let [tag::COMPRESSED, record @ ..] = &plain[..] else { return Ok(plain) };
+    let [tag::COMPRESSED, record @ ..] = &plain[..] else {
+        return Ok(plain);
+    };
     let (mut algorithm, mut packed) = (0u8, &[][..]);
     Reader::new(record).record(|key, value| {
         match key {

@@ -87,7 +87,11 @@ impl<'a> Message<'a> {
                 out.push(PING);
                 let writer = &mut Writer::new(&mut out);
                 writer.map(2 + ping.source_fields());
-                writer.text("Node").text(ping.node).text("SeqNo").unsigned(ping.sequence);
+                writer
+                    .text("Node")
+                    .text(ping.node)
+                    .text("SeqNo")
+                    .unsigned(ping.sequence);
                 ping.write_source(writer);
             }
             Message::IndirectPing(request) => request.write(&mut out),
@@ -95,12 +99,19 @@ impl<'a> Message<'a> {
                 out.push(ACK);
                 let writer = &mut Writer::new(&mut out);
                 writer.map(2).text("Payload");
-                let writer = if payload.is_empty() { writer.nil() } else { writer.bytes(payload) };
+                let writer = if payload.is_empty() {
+                    writer.nil()
+                } else {
+                    writer.bytes(payload)
+                };
                 writer.text("SeqNo").unsigned(*sequence);
             }
             Message::Nack(sequence) => {
                 out.push(NACK);
-                Writer::new(&mut out).map(1).text("SeqNo").unsigned(*sequence);
+                Writer::new(&mut out)
+                    .map(1)
+                    .text("SeqNo")
+                    .unsigned(*sequence);
             }
             Message::Suspect(accusation) => accusation.write(SUSPECT, &mut out),
             Message::Dead(accusation) => accusation.write(DEAD, &mut out),
@@ -119,7 +130,12 @@ impl<'a> Message<'a> {
 
 impl<'a> Ping<'a> {
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
-        let mut ping = Ping { sequence: 0, node: "", source: None, source_node: "" };
+        let mut ping = Ping {
+            sequence: 0,
+            node: "",
+            source: None,
+            source_node: "",
+        };
         let (mut ip, mut port) = (None, 0);
         reader.record(|key, value| {
             match key {
@@ -167,14 +183,25 @@ impl<'a> IndirectPing<'a> {
             Ok(())
         })?;
         let ip = ip.ok_or(WireError::Malformed("an indirect ping has no target"))?;
-        Ok(IndirectPing { ping, target: SocketAddr::new(ip, port), wants_nack })
+        Ok(IndirectPing {
+            ping,
+            target: SocketAddr::new(ip, port),
+            wants_nack,
+        })
     }
 
     fn write(&self, out: &mut Vec<u8>) {
         out.push(INDIRECT_PING);
         let writer = &mut Writer::new(out);
-        writer.map(5 + self.ping.source_fields()).text("Nack").boolean(self.wants_nack);
-        writer.text("Node").text(self.ping.node).text("Port").unsigned(self.target.port());
+        writer
+            .map(5 + self.ping.source_fields())
+            .text("Nack")
+            .boolean(self.wants_nack);
+        writer
+            .text("Node")
+            .text(self.ping.node)
+            .text("Port")
+            .unsigned(self.target.port());
         writer.text("SeqNo").unsigned(self.ping.sequence);
         self.ping.write_source(writer);
         write_ip(writer.text("Target"), self.target.ip());
@@ -183,7 +210,11 @@ impl<'a> IndirectPing<'a> {
 
 impl<'a> Accusation<'a> {
     fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
-        let mut accusation = Accusation { incarnation: 0, node: "", from: "" };
+        let mut accusation = Accusation {
+            incarnation: 0,
+            node: "",
+            from: "",
+        };
         reader.record(|key, value| {
             match key {
                 "Incarnation" => accusation.incarnation = value.unsigned()?,
@@ -200,7 +231,11 @@ impl<'a> Accusation<'a> {
         out.push(kind);
         let writer = &mut Writer::new(out);
         writer.map(3).text("From").text(self.from);
-        writer.text("Incarnation").unsigned(self.incarnation).text("Node").text(self.node);
+        writer
+            .text("Incarnation")
+            .unsigned(self.incarnation)
+            .text("Node")
+            .text(self.node);
     }
 }
 
@@ -225,7 +260,16 @@ impl<'a> Alive<'a> {
         })?;
         let ip = ip.ok_or(WireError::Malformed("a node has no address"))?;
         let address = SocketAddr::new(ip, port);
-        Ok((Alive { incarnation, node, address, meta, versions }, state))
+        Ok((
+            Alive {
+                incarnation,
+                node,
+                address,
+                meta,
+                versions,
+            },
+            state,
+        ))
     }
 
     /// Writes a node for a packet, or with its state for a push/pull exchange.
@@ -233,8 +277,14 @@ impl<'a> Alive<'a> {
         let writer = &mut Writer::new(out);
         writer.map(if state.is_some() { 7 } else { 6 });
         write_ip(writer.text("Addr"), self.address.ip());
-        writer.text("Incarnation").unsigned(self.incarnation).text("Meta").bytes(self.meta);
-        writer.text(if state.is_some() { "Name" } else { "Node" }).text(self.node);
+        writer
+            .text("Incarnation")
+            .unsigned(self.incarnation)
+            .text("Meta")
+            .bytes(self.meta);
+        writer
+            .text(if state.is_some() { "Name" } else { "Node" })
+            .text(self.node);
         writer.text("Port").unsigned(self.address.port());
         if let Some(state) = state {
             writer.text("State").unsigned(state);

@@ -36,7 +36,10 @@ impl<'a> Reader<'a> {
 
     /// Takes the next `len` bytes as they are.
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], WireError> {
-        let (taken, rest) = self.rest.split_at_checked(len).ok_or(WireError::Truncated)?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(len)
+            .ok_or(WireError::Truncated)?;
         self.rest = rest;
         Ok(taken)
     }
@@ -164,7 +167,10 @@ impl<'a> Reader<'a> {
 
     /// A number in so many bytes, the highest first.
     fn number(&mut self, width: usize) -> Result<u64, WireError> {
-        Ok(self.take(width)?.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)))
+        Ok(self
+            .take(width)?
+            .iter()
+            .fold(0, |value, byte| value << 8 | u64::from(*byte)))
     }
 
     fn len(&mut self, width: usize) -> Result<usize, WireError> {
@@ -179,7 +185,11 @@ impl<'a> Reader<'a> {
     fn signed(&mut self, width: usize) -> Result<Token<'a>, WireError> {
         let value = self.number(width)?;
         let is_negative = value >> (width * 8 - 1) == 1;
-        Ok(if is_negative { Token::Other } else { Token::Unsigned(value) })
+        Ok(if is_negative {
+            Token::Other
+        } else {
+            Token::Unsigned(value)
+        })
     }
 
     fn other(&mut self, width: usize) -> Result<Token<'a>, WireError> {

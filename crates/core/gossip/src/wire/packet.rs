@@ -27,13 +27,18 @@ pub fn join(mut parts: Vec<Vec<u8>>) -> Vec<u8> {
 /// # Errors
 /// If the lengths themselves are cut off.
 pub fn split(packet: &[u8]) -> Result<Vec<&[u8]>, WireError> {
-    let [tag::COMPOUND, count, rest @ ..] = packet else { return Ok(vec![packet]) };
-    let (lens, mut rest) =
-        rest.split_at_checked(usize::from(*count) * PART_BYTES).ok_or(WireError::Truncated)?;
+    let [tag::COMPOUND, count, rest @ ..] = packet else {
+        return Ok(vec![packet]);
+    };
+    let (lens, mut rest) = rest
+        .split_at_checked(usize::from(*count) * PART_BYTES)
+        .ok_or(WireError::Truncated)?;
     let mut parts = Vec::new();
     for len in lens.as_chunks::<PART_BYTES>().0 {
         let len = u16::from_be_bytes(*len).into();
-        let Some((part, after)) = rest.split_at_checked(len) else { break };
+        let Some((part, after)) = rest.split_at_checked(len) else {
+            break;
+        };
         parts.push(part);
         rest = after;
     }

@@ -71,7 +71,12 @@ impl fmt::Debug for KeyAnswer {
 
 impl<'a> QueryMessage<'a> {
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
-        let mut asker = Asker { time: 0, id: 0, address: None, relay_factor: 0 };
+        let mut asker = Asker {
+            time: 0,
+            id: 0,
+            address: None,
+            relay_factor: 0,
+        };
         let (mut ip, mut port, mut flags, mut filters) = (None, 0, 0u32, 0);
         let (mut name, mut payload) = ("", &[][..]);
         reader.record(|key, value| {
@@ -94,7 +99,13 @@ impl<'a> QueryMessage<'a> {
         })?;
         asker.address = ip.map(|ip| SocketAddr::new(ip, port));
         let (is_passed_on, has_filters) = (flags & NOT_PASSED_ON == 0, filters > 0);
-        Ok(QueryMessage { asker, is_passed_on, has_filters, name, payload })
+        Ok(QueryMessage {
+            asker,
+            is_passed_on,
+            has_filters,
+            name,
+            payload,
+        })
     }
 }
 
@@ -118,7 +129,10 @@ impl KeyRequest {
     /// None for another query.
     pub(crate) fn of(query: &QueryMessage<'_>) -> Option<KeyRequest> {
         let (action, _) = NAMES.into_iter().find(|(_, name)| *name == query.name)?;
-        let record = query.payload.strip_prefix(&[KEY_REQUEST]).filter(|_| !query.has_filters)?;
+        let record = query
+            .payload
+            .strip_prefix(&[KEY_REQUEST])
+            .filter(|_| !query.has_filters)?;
         let mut key = Vec::new();
         let read = Reader::new(record).record(|name, value| match name {
             "Key" => value.bytes().map(|bytes| key = bytes.to_vec()),
@@ -130,17 +144,38 @@ impl KeyRequest {
     /// The whole query of the node `source`.
     pub(crate) fn encode(&self, asker: &Asker, source: &str) -> Vec<u8> {
         let mut payload = vec![KEY_REQUEST];
-        Writer::new(&mut payload).map(1).text("Key").bytes(&self.key);
+        Writer::new(&mut payload)
+            .map(1)
+            .text("Key")
+            .bytes(&self.key);
         let name = NAMES.into_iter().find(|(action, _)| *action == self.action);
-        let (ip, port) = asker.address.map(|to| (octets(to.ip()), to.port())).unwrap_or_default();
+        let (ip, port) = asker
+            .address
+            .map(|to| (octets(to.ip()), to.port()))
+            .unwrap_or_default();
         let mut out = vec![QUERY];
         let writer = &mut Writer::new(&mut out);
-        writer.map(9).text("Addr").bytes(&ip).text("ID").unsigned(asker.id);
+        writer
+            .map(9)
+            .text("Addr")
+            .bytes(&ip)
+            .text("ID")
+            .unsigned(asker.id);
         writer.text("LTime").unsigned(asker.time);
-        writer.text("Name").text(name.map_or("", |(_, name)| name)).text("Payload").bytes(&payload);
-        writer.text("Port").unsigned(port).text("RelayFactor").unsigned(asker.relay_factor);
+        writer
+            .text("Name")
+            .text(name.map_or("", |(_, name)| name))
+            .text("Payload")
+            .bytes(&payload);
+        writer
+            .text("Port")
+            .unsigned(port)
+            .text("RelayFactor")
+            .unsigned(asker.relay_factor);
         writer.text("SourceNode").text(source);
-        writer.text("Timeout").unsigned(KEY_QUERY_TIME_MAX.as_secs() * 1_000_000_000);
+        writer
+            .text("Timeout")
+            .unsigned(KEY_QUERY_TIME_MAX.as_secs() * 1_000_000_000);
         out
     }
 }
@@ -164,7 +199,10 @@ impl KeyAnswer {
             }
             Ok(())
         })?;
-        Ok(KeyAnswer { failure: (!is_success).then(|| message.to_owned()), ..answer })
+        Ok(KeyAnswer {
+            failure: (!is_success).then(|| message.to_owned()),
+            ..answer
+        })
     }
 
     /// The whole response of the node `from`.
@@ -175,13 +213,24 @@ impl KeyAnswer {
         for key in &self.keys {
             writer.text(key);
         }
-        writer.text("Message").text(self.failure.as_deref().unwrap_or_default());
+        writer
+            .text("Message")
+            .text(self.failure.as_deref().unwrap_or_default());
         writer.text("PrimaryKey").text(&self.primary_key);
         writer.text("Result").boolean(self.failure.is_none());
         let mut out = vec![QUERY_RESPONSE];
         let writer = &mut Writer::new(&mut out);
-        writer.map(4).text("From").text(from).text("ID").unsigned(asker.id);
-        writer.text("LTime").unsigned(asker.time).text("Payload").bytes(&payload);
+        writer
+            .map(4)
+            .text("From")
+            .text(from)
+            .text("ID")
+            .unsigned(asker.id);
+        writer
+            .text("LTime")
+            .unsigned(asker.time)
+            .text("Payload")
+            .bytes(&payload);
         out
     }
 }
@@ -190,7 +239,12 @@ impl KeyAnswer {
 pub(crate) fn relayed(to: SocketAddr, response: &[u8]) -> Vec<u8> {
     let mut out = vec![RELAY];
     let writer = &mut Writer::new(&mut out);
-    writer.map(1).text("DestAddr").map(2).text("IP").bytes(&octets(to.ip()));
+    writer
+        .map(1)
+        .text("DestAddr")
+        .map(2)
+        .text("IP")
+        .bytes(&octets(to.ip()));
     writer.text("Port").unsigned(to.port());
     out.extend_from_slice(response);
     out
@@ -222,7 +276,9 @@ mod tests {
     use crate::wire::serf::SerfMessage;
 
     fn read_request(bytes: &[u8]) -> Option<(Asker, KeyRequest)> {
-        let SerfMessage::Query(query) = SerfMessage::decode(bytes).ok()? else { return None };
+        let SerfMessage::Query(query) = SerfMessage::decode(bytes).ok()? else {
+            return None;
+        };
         Some((query.asker, KeyRequest::of(&query)?))
     }
 

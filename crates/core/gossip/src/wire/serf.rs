@@ -91,7 +91,11 @@ impl<'a> SerfMessage<'a> {
         Ok(match kind {
             LEAVE => SerfMessage::Leave(LeaveIntent { time, node, prune }),
             JOIN => SerfMessage::Join(JoinIntent { time, node }),
-            _ => SerfMessage::Event(EventMessage { time, name, payload }),
+            _ => SerfMessage::Event(EventMessage {
+                time,
+                name,
+                payload,
+            }),
         })
     }
 }
@@ -100,7 +104,12 @@ impl LeaveIntent<'_> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![LEAVE];
         let writer = &mut Writer::new(&mut out);
-        writer.map(3).text("LTime").unsigned(self.time).text("Node").text(self.node);
+        writer
+            .map(3)
+            .text("LTime")
+            .unsigned(self.time)
+            .text("Node")
+            .text(self.node);
         writer.text("Prune").boolean(self.prune);
         out
     }
@@ -111,8 +120,17 @@ impl EventMessage<'_> {
         let mut out = vec![EVENT];
         let writer = &mut Writer::new(&mut out);
         // Members of serf do not merge it with others of its name.
-        writer.map(4).text("CC").boolean(false).text("LTime").unsigned(self.time);
-        writer.text("Name").text(self.name).text("Payload").bytes(self.payload);
+        writer
+            .map(4)
+            .text("CC")
+            .boolean(false)
+            .text("LTime")
+            .unsigned(self.time);
+        writer
+            .text("Name")
+            .text(self.name)
+            .text("Payload")
+            .bytes(self.payload);
         out
     }
 }
@@ -121,7 +139,12 @@ impl JoinIntent<'_> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![JOIN];
         let writer = &mut Writer::new(&mut out);
-        writer.map(2).text("LTime").unsigned(self.time).text("Node").text(self.node);
+        writer
+            .map(2)
+            .text("LTime")
+            .unsigned(self.time)
+            .text("Node")
+            .text(self.node);
         out
     }
 }
@@ -163,8 +186,17 @@ impl<'a> SerfState<'a> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![STATE];
         let writer = &mut Writer::new(&mut out);
-        writer.map(6).text("EventLTime").unsigned(self.event_time).text("Events").nil();
-        writer.text("LTime").unsigned(self.time).text("LeftMembers").array(self.left.len());
+        writer
+            .map(6)
+            .text("EventLTime")
+            .unsigned(self.event_time)
+            .text("Events")
+            .nil();
+        writer
+            .text("LTime")
+            .unsigned(self.time)
+            .text("LeftMembers")
+            .array(self.left.len());
         for name in &self.left {
             writer.text(name);
         }
@@ -179,13 +211,19 @@ impl<'a> SerfState<'a> {
 
 /// A list that comes again would add to the first one, without a limit.
 fn refuse_repeated<T>(list: &[T]) -> Result<(), WireError> {
-    if list.is_empty() { Ok(()) } else { Err(WireError::Malformed("a list appears twice")) }
+    if list.is_empty() {
+        Ok(())
+    } else {
+        Err(WireError::Malformed("a list appears twice"))
+    }
 }
 
 /// Members that have left are listed for a day, so there are more of them than nodes.
 fn limited(members: usize) -> Result<usize, WireError> {
     let is_allowed = members <= 4 * NODES_MAX;
-    is_allowed.then_some(members).ok_or(WireError::Malformed("too many members"))
+    is_allowed
+        .then_some(members)
+        .ok_or(WireError::Malformed("too many members"))
 }
 
 fn relay<'a>(reader: &mut Reader<'a>) -> Result<SerfMessage<'a>, WireError> {
@@ -202,7 +240,10 @@ fn relay<'a>(reader: &mut Reader<'a>) -> Result<SerfMessage<'a>, WireError> {
         _ => value.skip(),
     })?;
     let ip = ip.ok_or(WireError::Malformed("a relayed message has no address"))?;
-    Ok(SerfMessage::Relay { to: SocketAddr::new(ip, port), message: reader.rest() })
+    Ok(SerfMessage::Relay {
+        to: SocketAddr::new(ip, port),
+        message: reader.rest(),
+    })
 }
 
 const LEAVE: u8 = 0;

@@ -72,7 +72,10 @@ impl<'a> StreamMessage<'a> {
             StreamMessage::PushPull(exchange) => exchange.encode(),
             StreamMessage::User(bytes) => {
                 let mut out = vec![tag::USER];
-                Writer::new(&mut out).map(1).text("UserMsgLen").unsigned(bytes.len() as u64);
+                Writer::new(&mut out)
+                    .map(1)
+                    .text("UserMsgLen")
+                    .unsigned(bytes.len() as u64);
                 out.extend_from_slice(bytes);
                 out
             }
@@ -104,7 +107,11 @@ impl<'a> PushPull<'a> {
             nodes.push(NodeState { node, state });
         }
         let user_state = reader.take(header.user_bytes)?;
-        Ok(PushPull { is_join: header.is_join, nodes, user_state })
+        Ok(PushPull {
+            is_join: header.is_join,
+            nodes,
+            user_state,
+        })
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -112,7 +119,9 @@ impl<'a> PushPull<'a> {
         let writer = &mut Writer::new(&mut out);
         writer.map(3).text("Join").boolean(self.is_join);
         writer.text("Nodes").unsigned(self.nodes.len() as u64);
-        writer.text("UserStateLen").unsigned(self.user_state.len() as u64);
+        writer
+            .text("UserStateLen")
+            .unsigned(self.user_state.len() as u64);
         for node in &self.nodes {
             node.node.write(&mut out, Some(node.state as u8));
         }
@@ -211,7 +220,10 @@ impl MessageEnd {
         }
         match reader.take(1)? {
             [tag::ENCRYPTED] => {
-                let len = reader.take(4)?.iter().fold(0, |len, byte| len << 8 | usize::from(*byte));
+                let len = reader
+                    .take(4)?
+                    .iter()
+                    .fold(0, |len, byte| len << 8 | usize::from(*byte));
                 self.user_bytes = len;
             }
             [tag::PUSH_PULL | tag::USER] => {
@@ -250,6 +262,9 @@ mod tests {
         endless.resize(HEADER_BYTES_MAX - 1, 0xc0);
         assert_eq!(MessageEnd::default().find(&endless), Ok(None));
         endless.push(0xc0);
-        assert!(matches!(MessageEnd::default().find(&endless), Err(WireError::Malformed(_))));
+        assert!(matches!(
+            MessageEnd::default().find(&endless),
+            Err(WireError::Malformed(_))
+        ));
     }
 }

@@ -22,7 +22,10 @@ fn recorded(name: &str) -> Vec<u8> {
 
 fn envelope(label: &str, has_key: bool) -> Envelope {
     let bytes: Vec<u8> = (0..16).collect();
-    Envelope::new(label, has_key.then(|| GossipKey::new(&bytes).unwrap()).into())
+    Envelope::new(
+        label,
+        has_key.then(|| GossipKey::new(&bytes).unwrap()).into(),
+    )
 }
 
 fn plain() -> Envelope {
@@ -35,12 +38,21 @@ fn node(number: u8) -> SocketAddr {
 }
 
 fn ping<'a>(sequence: u32, target: &'a str, from: u8, source_node: &'a str) -> Ping<'a> {
-    Ping { sequence, node: target, source: Some(node(from)), source_node }
+    Ping {
+        sequence,
+        node: target,
+        source: Some(node(from)),
+        source_node,
+    }
 }
 
 #[test]
 fn packets_are_read_and_written_like_those_of_serf() {
-    let accused = |incarnation, from| Accusation { incarnation, node: "node3", from };
+    let accused = |incarnation, from| Accusation {
+        incarnation,
+        node: "node3",
+        from,
+    };
     let cases = [
         ("ping", vec![Message::Ping(ping(1, "node2", 1, "node1"))]),
         (
@@ -61,21 +73,38 @@ fn packets_are_read_and_written_like_those_of_serf() {
             ],
         ),
         ("dead", vec![Message::Dead(accused(1, "node2"))]),
-        ("left", vec![Message::Dead(Accusation { incarnation: 2, node: "node2", from: "node2" })]),
+        (
+            "left",
+            vec![Message::Dead(Accusation {
+                incarnation: 2,
+                node: "node2",
+                from: "node2",
+            })],
+        ),
     ];
     for (name, expected) in cases {
         let bytes = recorded(name);
         let packet = plain().open_packet(&bytes).unwrap().into_owned();
         let parts = packet::split(&packet).unwrap();
-        let read: Vec<_> = parts.iter().map(|part| Message::decode(part).unwrap()).collect();
+        let read: Vec<_> = parts
+            .iter()
+            .map(|part| Message::decode(part).unwrap())
+            .collect();
         assert_eq!(read, expected, "{name}");
-        assert_eq!(packet::join(read.iter().map(Message::encode).collect()), packet, "{name}");
+        assert_eq!(
+            packet::join(read.iter().map(Message::encode).collect()),
+            packet,
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn a_direct_ack_has_a_coordinate() {
-    let (bytes, origin) = (recorded("ack-with-coordinate"), crate::Coordinate::default());
+    let (bytes, origin) = (
+        recorded("ack-with-coordinate"),
+        crate::Coordinate::default(),
+    );
     let payload = origin.encode();
     assert_eq!(Message::decode(&bytes), Ok(Message::Ack(1, &payload)));
     assert_eq!(Message::Ack(1, &payload).encode(), bytes);
@@ -89,33 +118,64 @@ fn nodes_and_intents_travel_in_one_packet() {
     let bytes = recorded("alive-and-join-intent");
     let packet = plain().open_packet(&bytes).unwrap();
     let parts = packet::split(&packet).unwrap();
-    let Message::Alive(second) = Message::decode(parts[1]).unwrap() else { panic!("no alive") };
+    let Message::Alive(second) = Message::decode(parts[1]).unwrap() else {
+        panic!("no alive")
+    };
     let meta = b"\xff\x81\xa4role\xa2db";
     let versions = [1, 5, 2, 2, 5, 5];
-    let expected = Alive { incarnation: 1, node: "node2", address: node(2), meta, versions };
+    let expected = Alive {
+        incarnation: 1,
+        node: "node2",
+        address: node(2),
+        meta,
+        versions,
+    };
     assert_eq!(second, expected);
     assert_eq!(Message::Alive(second).encode(), parts[1]);
-    let Message::User(user) = Message::decode(parts[2]).unwrap() else { panic!("no intent") };
-    let intent = JoinIntent { time: 1, node: "node2" };
+    let Message::User(user) = Message::decode(parts[2]).unwrap() else {
+        panic!("no intent")
+    };
+    let intent = JoinIntent {
+        time: 1,
+        node: "node2",
+    };
     assert_eq!(SerfMessage::decode(user), Ok(SerfMessage::Join(intent)));
     assert_eq!(intent.encode(), user);
 }
 
 #[test]
 fn messages_of_serf_are_recognised() {
-    let leave = |time, prune| SerfMessage::Leave(LeaveIntent { time, node: "node3", prune });
+    let leave = |time, prune| {
+        SerfMessage::Leave(LeaveIntent {
+            time,
+            node: "node3",
+            prune,
+        })
+    };
     let response = recorded("relay")[50..].to_vec();
-    let event = EventMessage { time: 1, name: "deploy", payload: b"v1.2.3" };
+    let event = EventMessage {
+        time: 1,
+        name: "deploy",
+        payload: b"v1.2.3",
+    };
     let cases = [
         ("leave-intent", leave(3, false)),
         ("prune-intent", leave(4, true)),
         ("user-event", SerfMessage::Event(event)),
-        ("relay", SerfMessage::Relay { to: node(1), message: &response }),
+        (
+            "relay",
+            SerfMessage::Relay {
+                to: node(1),
+                message: &response,
+            },
+        ),
     ];
     for name in ["query", "query-ack", "query-response"] {
         let bytes = recorded(name);
         let packet = plain().open_packet(&bytes).unwrap();
-        let Message::User(user) = Message::decode(&packet).unwrap() else { panic!("{name}") };
+        let Message::User(user) = Message::decode(&packet).unwrap() else {
+            panic!("{name}")
+        };
         match SerfMessage::decode(user).unwrap() {
             SerfMessage::Query(query) => assert!(query.is_passed_on && query.asker.time == 1),
             SerfMessage::QueryResponse(response) => assert_ne!(response.from, ""),
@@ -125,13 +185,18 @@ fn messages_of_serf_are_recognised() {
     for (name, expected) in cases {
         let bytes = recorded(name);
         let packet = plain().open_packet(&bytes).unwrap();
-        let Message::User(user) = Message::decode(&packet).unwrap() else { panic!("{name}") };
+        let Message::User(user) = Message::decode(&packet).unwrap() else {
+            panic!("{name}")
+        };
         let read = SerfMessage::decode(user).unwrap();
         assert_eq!(read, expected, "{name}");
         if let SerfMessage::Leave(intent) = read {
             assert_eq!(intent.encode(), user);
         }
-        assert_eq!(SerfMessage::decode(&event.encode()), Ok(SerfMessage::Event(event)));
+        assert_eq!(
+            SerfMessage::decode(&event.encode()),
+            Ok(SerfMessage::Event(event))
+        );
     }
 }
 
@@ -148,7 +213,13 @@ fn serf_members_exchange_their_state() {
     assert_eq!(exchange.nodes[0].node.node, "node2");
     let state = SerfState::decode(exchange.user_state).unwrap();
     let status_times = vec![("node2", 0)];
-    let expected = SerfState { time: 1, event_time: 1, query_time: 1, status_times, left: vec![] };
+    let expected = SerfState {
+        time: 1,
+        event_time: 1,
+        query_time: 1,
+        status_times,
+        left: vec![],
+    };
     assert_eq!(state, expected);
     assert_eq!(SerfState::decode(&state.encode()), Ok(state));
     for name in ["push-pull-answer", "consul-join"] {
@@ -176,33 +247,57 @@ fn labels_and_encryption_agree_with_memberlist() {
     for name in ["encrypted-push-pull", "encrypted-push-pull-padded"] {
         let bytes = recorded(name);
         let message = envelope("", true).open_stream(&bytes, true).unwrap();
-        assert!(matches!(StreamMessage::decode(&message), Ok(StreamMessage::PushPull(_))));
+        assert!(matches!(
+            StreamMessage::decode(&message),
+            Ok(StreamMessage::PushPull(_))
+        ));
     }
     let bytes = recorded("encrypted-user-message");
     let message = envelope("", true).open_stream(&bytes, true).unwrap();
-    assert_eq!(StreamMessage::decode(&message), Ok(StreamMessage::User(b"\x09hello-reliable")));
+    assert_eq!(
+        StreamMessage::decode(&message),
+        Ok(StreamMessage::User(b"\x09hello-reliable"))
+    );
 }
 
 #[test]
 fn messages_of_other_pools_are_refused() {
     let check = |name: &str, label, has_key, expected: WireError| {
         let bytes = recorded(name);
-        assert_eq!(envelope(label, has_key).open_packet(&bytes), Err(expected), "{name}");
+        assert_eq!(
+            envelope(label, has_key).open_packet(&bytes),
+            Err(expected),
+            "{name}"
+        );
     };
     check("ping", "lab1", false, WireError::OtherLabel);
     check("labelled-ping", "", false, WireError::OtherLabel);
     check("labelled-ping", "lab2", false, WireError::OtherLabel);
     check("ping", "", true, WireError::OtherKey);
-    check("labelled-encrypted-ping", "lab", true, WireError::OtherLabel);
+    check(
+        "labelled-encrypted-ping",
+        "lab",
+        true,
+        WireError::OtherLabel,
+    );
     let other = Envelope::new("", GossipKey::new(&[1; 32]).into());
-    assert_eq!(other.open_packet(&recorded("encrypted-ping")), Err(WireError::OtherKey));
+    assert_eq!(
+        other.open_packet(&recorded("encrypted-ping")),
+        Err(WireError::OtherKey)
+    );
     let stream = recorded("encrypted-push-pull");
     assert_eq!(plain().open_stream(&stream, true), Err(WireError::NoKey));
     let stream = recorded("push-pull");
-    assert_eq!(envelope("", true).open_stream(&stream, true), Err(WireError::NotEncrypted));
+    assert_eq!(
+        envelope("", true).open_stream(&stream, true),
+        Err(WireError::NotEncrypted)
+    );
     let error = recorded("error");
     let opened = envelope("", true).open_stream(&error, false).unwrap();
-    assert!(matches!(StreamMessage::decode(&opened), Ok(StreamMessage::Error(_))));
+    assert!(matches!(
+        StreamMessage::decode(&opened),
+        Ok(StreamMessage::Error(_))
+    ));
 }
 
 #[test]
@@ -215,7 +310,13 @@ fn a_damaged_packet_is_refused() {
 
 /// All recordings as a stream might bring them.
 fn recordings() -> Vec<Vec<u8>> {
-    let names = ["push-pull", "push-pull-compressed", "encrypted-push-pull", "error", "stream-ack"];
+    let names = [
+        "push-pull",
+        "push-pull-compressed",
+        "encrypted-push-pull",
+        "error",
+        "stream-ack",
+    ];
     names.into_iter().map(recorded).collect()
 }
 

@@ -94,13 +94,20 @@ pub fn write_snapshot(
     order: &SnapshotOrder,
 ) -> Result<(Input, Option<SnapshotError>), SnapshotError> {
     let (index, extra) = (order.index, order.members.encode());
-    let meta = SnapshotMeta { index, term: order.term, extra };
+    let meta = SnapshotMeta {
+        index,
+        term: order.term,
+        extra,
+    };
     match snapshot_file::write(disk, &meta, chunks(&order.view)) {
         Ok(bytes) => Ok((Input::SnapshotSaved { index, bytes }, None)),
         Err(error) if error.is_fatal() => Err(error),
-        Err(error) => {
-            Ok((Input::SnapshotFailed { is_disk_full: error.is_disk_full() }, Some(error)))
-        }
+        Err(error) => Ok((
+            Input::SnapshotFailed {
+                is_disk_full: error.is_disk_full(),
+            },
+            Some(error),
+        )),
     }
 }
 
@@ -120,7 +127,13 @@ pub fn load_snapshot(
         restore.load(&chunk)?;
     }
     let store = restore.finish()?;
-    Ok(RestoredState { store, term: meta.term, members, snapshot_bytes, format })
+    Ok(RestoredState {
+        store,
+        term: meta.term,
+        members,
+        snapshot_bytes,
+        format,
+    })
 }
 
 /// The records of a state, combined into chunks.

@@ -38,13 +38,17 @@ impl ChainCheck {
     /// # Errors
     /// If another state is the right one.
     pub fn verify(&mut self, own_hash: StateHash) -> Result<(), Fatal> {
-        let Some(leader) = self.leader else { return Ok(()) };
+        let Some(leader) = self.leader else {
+            return Ok(());
+        };
         if own_hash.index == leader.index {
             self.own = Some(own_hash);
         }
         match self.own {
             Some(own_hash) if leader.is_decided && own_hash.chain != leader.chain => {
-                Err(Fatal::StateDiffers { index: own_hash.index })
+                Err(Fatal::StateDiffers {
+                    index: own_hash.index,
+                })
             }
             _ => Ok(()),
         }
@@ -60,7 +64,9 @@ impl ChainCheck {
         message: &RaftMessage,
         members: &Members,
     ) -> Result<(), Fatal> {
-        let Some(state) = message.state else { return Ok(()) };
+        let Some(state) = message.state else {
+            return Ok(());
+        };
         if message.kind == MessageKind::Heartbeat {
             self.own.take_if(|hash| hash.index != state.index);
             self.leader = Some(state);
@@ -69,7 +75,9 @@ impl ChainCheck {
         {
             self.answers.insert(from, state.chain);
             if state.chain != own_hash.chain && self.is_majority(state.chain, 0, members) {
-                return Err(Fatal::StateDiffers { index: own_hash.index });
+                return Err(Fatal::StateDiffers {
+                    index: own_hash.index,
+                });
             }
         }
         Ok(())
@@ -84,7 +92,9 @@ impl ChainCheck {
         now: Duration,
     ) {
         for message in messages {
-            let MessageBody::Raft(raft) = &mut message.body else { continue };
+            let MessageBody::Raft(raft) = &mut message.body else {
+                continue;
+            };
             match raft.kind {
                 MessageKind::Heartbeat => raft.state = Some(self.compared(own_hash, members, now)),
                 MessageKind::HeartbeatResponse => raft.state = self.own,
@@ -101,12 +111,18 @@ impl ChainCheck {
         }
         let (state, at) = *self.round.get_or_insert((own_hash, now));
         let is_decided = now >= at + DECIDE_AFTER || self.is_majority(state.chain, 1, members);
-        StateHash { is_decided, ..state }
+        StateHash {
+            is_decided,
+            ..state
+        }
     }
 
     /// True if a majority of the voters has this chain hash: those that answered, and `others`.
     fn is_majority(&self, chain: u64, others: usize, members: &Members) -> bool {
-        let same = members.voters.iter().filter(|id| self.answers.get(id) == Some(&chain));
+        let same = members
+            .voters
+            .iter()
+            .filter(|id| self.answers.get(id) == Some(&chain));
         same.count() + others > members.voters.len() / 2
     }
 }
@@ -118,7 +134,11 @@ mod tests {
     const LEADER: u64 = 1;
 
     fn state(chain: u64) -> StateHash {
-        StateHash { index: 7, chain, is_decided: false }
+        StateHash {
+            index: 7,
+            chain,
+            is_decided: false,
+        }
     }
 
     /// The servers that stop, if each has this chain hash after the same entry. A server without
@@ -132,14 +152,30 @@ mod tests {
         let end = now + ROUND;
         while now < end && !stopped.contains(&LEADER) {
             for (place, id) in voters.iter().enumerate().skip(1) {
-                let Some(chain) = chains[place].filter(|_| !stopped.contains(id)) else { continue };
+                let Some(chain) = chains[place].filter(|_| !stopped.contains(id)) else {
+                    continue;
+                };
                 let leader_chain = chains[0].expect("it leads");
                 let mut send = |from: usize, to: usize, kind, chain| {
-                    let raft = RaftMessage { kind, ..RaftMessage::default() };
+                    let raft = RaftMessage {
+                        kind,
+                        ..RaftMessage::default()
+                    };
                     let body = MessageBody::Raft(raft);
-                    let mut message = [ServerMessage { from: 0, process: 0, to: 0, body }];
+                    let mut message = [ServerMessage {
+                        from: 0,
+                        process: 0,
+                        to: 0,
+                        body,
+                    }];
                     servers[from].add_state(&mut message, state(chain), &members, now);
-                    let [ServerMessage { body: MessageBody::Raft(raft), .. }] = message else {
+                    let [
+                        ServerMessage {
+                            body: MessageBody::Raft(raft),
+                            ..
+                        },
+                    ] = message
+                    else {
                         panic!("it was one")
                     };
                     servers[to].receive(voters[from], &raft, &members)?;
@@ -161,8 +197,15 @@ mod tests {
     fn the_servers_whose_state_the_majority_does_not_have_stop() {
         assert_eq!(stopped(&[Some(1), Some(1), Some(1)]), [0_u64; 0]);
         assert_eq!(stopped(&[Some(1), Some(1), Some(2)]), [3]);
-        assert_eq!(stopped(&[Some(2), Some(1), Some(1)]), [1], "the leader's memory is damaged");
-        assert_eq!(stopped(&[Some(1), Some(2), Some(1), Some(1), Some(3)]), [2, 5]);
+        assert_eq!(
+            stopped(&[Some(2), Some(1), Some(1)]),
+            [1],
+            "the leader's memory is damaged"
+        );
+        assert_eq!(
+            stopped(&[Some(1), Some(2), Some(1), Some(1), Some(3)]),
+            [2, 5]
+        );
         assert_eq!(stopped(&[Some(2), Some(1), Some(1), Some(2), Some(1)]), [1]);
     }
 
@@ -175,11 +218,21 @@ mod tests {
     #[test]
     fn a_state_is_compared_only_after_the_same_entry() {
         let mut follower = ChainCheck::default();
-        let decided = StateHash { is_decided: true, ..state(1) };
-        let message = RaftMessage { state: Some(decided), ..RaftMessage::default() };
-        follower.receive(LEADER, &message, &Members::default()).expect("it follows");
+        let decided = StateHash {
+            is_decided: true,
+            ..state(1)
+        };
+        let message = RaftMessage {
+            state: Some(decided),
+            ..RaftMessage::default()
+        };
+        follower
+            .receive(LEADER, &message, &Members::default())
+            .expect("it follows");
         for index in [6, 8] {
-            follower.verify(StateHash { index, ..state(2) }).expect("another entry");
+            follower
+                .verify(StateHash { index, ..state(2) })
+                .expect("another entry");
         }
         follower.verify(state(1)).expect("the same state");
         follower.verify(state(2)).expect_err("another state");

@@ -55,7 +55,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 impl Compaction {
     /// Starts with the index and length of the recovered snapshot; both are 0 if there is none.
     pub fn new(snapshot_index: u64, snapshot_bytes: u64) -> Compaction {
-        Compaction { snapshot_index, snapshot_bytes, ..Compaction::default() }
+        Compaction {
+            snapshot_index,
+            snapshot_bytes,
+            ..Compaction::default()
+        }
     }
 
     /// Counts an applied entry of this length.
@@ -92,10 +96,17 @@ impl Compaction {
             return false;
         }
         let bytes_max = match self.is_restoring {
-            true => config.snapshot_bytes.saturating_mul(RESTORE_FACTOR).max(self.snapshot_bytes),
-            false => (self.snapshot_bytes / 2).max(LOG_BYTES_MIN).min(config.snapshot_bytes),
+            true => config
+                .snapshot_bytes
+                .saturating_mul(RESTORE_FACTOR)
+                .max(self.snapshot_bytes),
+            false => (self.snapshot_bytes / 2)
+                .max(LOG_BYTES_MIN)
+                .min(config.snapshot_bytes),
         };
-        let slow_changes_max = config.snapshot_entries.max(self.snapshot_bytes / SLOW_CHANGE_BYTES);
+        let slow_changes_max = config
+            .snapshot_entries
+            .max(self.snapshot_bytes / SLOW_CHANGE_BYTES);
         let saves_time =
             self.bytes >= self.snapshot_bytes / 2 || self.slow_changes >= slow_changes_max;
         let is_due = is_wanted
@@ -157,7 +168,11 @@ mod tests {
 
     fn is_due(compaction: &mut Compaction, now: Duration, applied: u64, disk: DiskSpace) -> bool {
         let (snapshot_entries, snapshot_bytes) = (1_000_000, 256 << 20);
-        let config = ReplicaConfig { snapshot_entries, snapshot_bytes, ..ReplicaConfig::default() };
+        let config = ReplicaConfig {
+            snapshot_entries,
+            snapshot_bytes,
+            ..ReplicaConfig::default()
+        };
         compaction.due(now, applied, &config, disk, false)
     }
 
@@ -168,7 +183,10 @@ mod tests {
 
     #[test]
     fn during_a_restore_the_log_grows_to_its_limit() {
-        let mut compaction = Compaction { is_restoring: true, ..Compaction::default() };
+        let mut compaction = Compaction {
+            is_restoring: true,
+            ..Compaction::default()
+        };
         assert!(!grown(&mut compaction, 1023) && grown(&mut compaction, 1));
     }
 
@@ -176,7 +194,10 @@ mod tests {
     fn the_log_grows_by_half_of_the_state_within_bounds() {
         for (snapshot_mib, log_mib) in [(0, 16), (10, 16), (100, 50), (4000, 256)] {
             let mut compaction = Compaction::new(1, snapshot_mib << 20);
-            assert!(!grown(&mut compaction, log_mib - 1), "{snapshot_mib} MiB of state");
+            assert!(
+                !grown(&mut compaction, log_mib - 1),
+                "{snapshot_mib} MiB of state"
+            );
             assert!(grown(&mut compaction, 1), "{snapshot_mib} MiB of state");
             assert!(!grown(&mut compaction, 1000), "one at a time");
         }
@@ -200,7 +221,12 @@ mod tests {
             !is_due(&mut compaction, NOW, 12, DiskSpace::Low),
             "no new snapshot after each delete"
         );
-        assert!(is_due(&mut compaction, NOW + RETRY_AFTER, 12, DiskSpace::Low));
+        assert!(is_due(
+            &mut compaction,
+            NOW + RETRY_AFTER,
+            12,
+            DiskSpace::Low
+        ));
     }
 
     #[test]
@@ -228,7 +254,11 @@ mod tests {
     #[test]
     fn a_larger_state_waits_for_more_changes_of_other_rows() {
         let (snapshot_entries, snapshot_bytes) = (16_384, 256 << 20);
-        let config = ReplicaConfig { snapshot_entries, snapshot_bytes, ..ReplicaConfig::default() };
+        let config = ReplicaConfig {
+            snapshot_entries,
+            snapshot_bytes,
+            ..ReplicaConfig::default()
+        };
         for (snapshot_mib, changes) in [(0, 16_384), (32, 16_384), (40, 20_480), (400, 204_800)] {
             let mut compaction = Compaction::new(0, snapshot_mib << 20);
             let mut applied = 0;
@@ -236,21 +266,32 @@ mod tests {
                 compaction.changed(entries, &[]);
                 applied += entries as u64;
                 let is_due = compaction.due(NOW, applied, &config, DiskSpace::Ample, false);
-                assert_eq!(is_due, expected, "{snapshot_mib} MiB of state, {applied} changes");
+                assert_eq!(
+                    is_due, expected,
+                    "{snapshot_mib} MiB of state, {applied} changes"
+                );
             }
         }
     }
 
     #[test]
     fn many_writes_of_keys_are_no_reason_to_write_a_large_state() {
-        let key = Event::Kv { key: "a".into(), removed: false };
-        for (snapshot_mib, event, expected) in
-            [(100, &key, false), (2, &key, true), (100, &Event::Reset, true)]
-        {
+        let key = Event::Kv {
+            key: "a".into(),
+            removed: false,
+        };
+        for (snapshot_mib, event, expected) in [
+            (100, &key, false),
+            (2, &key, true),
+            (100, &Event::Reset, true),
+        ] {
             let mut compaction = Compaction::new(1, snapshot_mib << 20);
             compaction.applied(1 << 20);
             compaction.changed(4, &vec![event.clone(); 4]);
-            assert_eq!(is_due(&mut compaction, NOW, 2_000_000, DiskSpace::Ample), expected);
+            assert_eq!(
+                is_due(&mut compaction, NOW, 2_000_000, DiskSpace::Ample),
+                expected
+            );
         }
     }
 }

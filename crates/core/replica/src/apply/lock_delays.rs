@@ -42,7 +42,13 @@ impl LockDelays {
     /// Records the keys that sessions released by their end.
     pub fn apply_events(&mut self, now: Duration, events: &[Event]) {
         for event in events {
-            if let Event::Session { removed: true, released, lock_delay_ms, .. } = event {
+            if let Event::Session {
+                removed: true,
+                released,
+                lock_delay_ms,
+                ..
+            } = event
+            {
                 let end = now + Duration::from_millis(*lock_delay_ms);
                 released.iter().for_each(|key| self.0.set(key.clone(), end));
             }
@@ -52,7 +58,12 @@ impl LockDelays {
     /// Records what is left of the lock delays that began this long before the start.
     pub fn replay_events(&mut self, age_ms: u64, events: Vec<Event>) {
         for event in events {
-            if let Event::Session { removed: true, released, lock_delay_ms, .. } = event
+            if let Event::Session {
+                removed: true,
+                released,
+                lock_delay_ms,
+                ..
+            } = event
                 && let Some(left_ms) = lock_delay_ms.checked_sub(age_ms)
             {
                 let end = Duration::from_millis(left_ms);
@@ -70,7 +81,10 @@ impl LockDelays {
         });
         let left_ms = |end: Duration| u64::try_from((end - now).as_millis()).unwrap_or(u64::MAX);
         delays
-            .map(|(end, key)| LockDelay { key: key.clone(), left_ms: left_ms(*end) + 1 })
+            .map(|(end, key)| LockDelay {
+                key: key.clone(),
+                left_ms: left_ms(*end) + 1,
+            })
             .collect()
     }
 
@@ -102,13 +116,22 @@ mod tests {
     #[test]
     fn another_server_learns_the_rest_of_each_lock_delay() {
         let (mut leader, mut follower) = (LockDelays::default(), LockDelays::default());
-        let delay = |key: &str, left_ms| LockDelay { key: key.into(), left_ms };
+        let delay = |key: &str, left_ms| LockDelay {
+            key: key.into(),
+            left_ms,
+        };
         let second = Duration::from_secs(1);
-        leader.add(Duration::ZERO, vec![delay("short", 900), delay("long", 5_000)]);
+        leader.add(
+            Duration::ZERO,
+            vec![delay("short", 900), delay("long", 5_000)],
+        );
         follower.add(second, vec![delay("long", 9_000)]);
         assert_eq!(leader.for_offer(second), [delay("long", 4_001)]);
         follower.add(second, leader.for_offer(second));
-        assert!(follower.contains(9 * second, &"long".into()), "the longer one counts");
+        assert!(
+            follower.contains(9 * second, &"long".into()),
+            "the longer one counts"
+        );
         assert!(!follower.contains(second, &"short".into()));
     }
 
@@ -116,7 +139,10 @@ mod tests {
     fn an_offer_has_the_longest_lock_delays_up_to_its_limit() {
         let mut leader = LockDelays::default();
         let key = |n: u64| Key::from(vec![u8::try_from(n).unwrap(); 1 << 17].as_slice());
-        let delays = (1..=9).map(|n| LockDelay { key: key(n), left_ms: n });
+        let delays = (1..=9).map(|n| LockDelay {
+            key: key(n),
+            left_ms: n,
+        });
         leader.add(Duration::ZERO, delays.collect());
         let sent = leader.for_offer(Duration::ZERO);
         assert!(sent.iter().map(|delay| &delay.key).eq([&key(9), &key(8)]));

@@ -67,7 +67,11 @@ impl Apply {
 
     /// Identifies the state after the last entry applied.
     pub fn hash(&self) -> StateHash {
-        StateHash { index: self.store.at().0, chain: self.store.chain(), is_decided: false }
+        StateHash {
+            index: self.store.at().0,
+            chain: self.store.chain(),
+            is_decided: false,
+        }
     }
 
     /// Applies entries in order and returns the events. `now` is the time of the replica's clock.
@@ -102,7 +106,9 @@ impl Apply {
 /// # Errors
 /// As [`Apply::run`].
 pub(crate) fn replay(store: &mut Store, entry: &LogEntry) -> Result<Vec<Event>, Fatal> {
-    Ok(decode(store, entry)?.map(|entry| store.replay(&entry)).unwrap_or_default())
+    Ok(decode(store, entry)?
+        .map(|entry| store.replay(&entry))
+        .unwrap_or_default())
 }
 
 /// Decodes an entry; none if it contains no command or is already applied.
@@ -118,7 +124,10 @@ fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
     let (stamp, command) = decode_entry(&entry.data).map_err(|error| undecodable(at, &error))?;
     store.fold_data(crc32c::crc32c(&entry.data));
     if let Command::System(SystemCommand::Level(level)) = &command {
-        level::known(*level).map_err(|why| Fatal::Level { index: entry.index, why })?;
+        level::known(*level).map_err(|why| Fatal::Level {
+            index: entry.index,
+            why,
+        })?;
     }
     Ok(Some(Entry { at, stamp, command }))
 }
@@ -155,7 +164,10 @@ impl Changes {
 }
 
 fn undecodable(at: LogIndex, error: &CodecError) -> Fatal {
-    Fatal::Entry { index: at.0, why: error.to_string() }
+    Fatal::Entry {
+        index: at.0,
+        why: error.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -166,7 +178,10 @@ mod tests {
 
     #[test]
     fn a_reset_replaces_too_many_events_except_those_for_leaders() {
-        let key = |n: usize| Event::Kv { key: Key::from(n.to_string().as_str()), removed: false };
+        let key = |n: usize| Event::Kv {
+            key: Key::from(n.to_string().as_str()),
+            removed: false,
+        };
         let session = Event::Session {
             id: SessionId(uuid::Uuid::nil()),
             removed: true,

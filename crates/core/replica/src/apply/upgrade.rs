@@ -22,7 +22,9 @@ pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) ->
     if snapshot == Some(DataFormat::Two) {
         return Ok(());
     }
-    let commands = entries.iter_mut().filter(|entry| entry.kind == KIND_COMMAND);
+    let commands = entries
+        .iter_mut()
+        .filter(|entry| entry.kind == KIND_COMMAND);
     let mut commands: Vec<&mut LogEntry> = commands.collect();
     let first = commands.iter().find(|entry| is_since_format_2(&entry.data));
     let term = first.map_or(u64::MAX, |entry| entry.term);
@@ -33,8 +35,10 @@ pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) ->
         return Ok(());
     }
     for entry in commands {
-        entry.data = upgrade_entry(&entry.data)
-            .map_err(|error| Fatal::Entry { index: entry.index, why: error.to_string() })?;
+        entry.data = upgrade_entry(&entry.data).map_err(|error| Fatal::Entry {
+            index: entry.index,
+            why: error.to_string(),
+        })?;
     }
     Ok(())
 }
@@ -52,14 +56,22 @@ mod tests {
     const OLD: &str = include_str!("../../../state/src/format1/testdata/entries.txt");
 
     fn entries(term: u64, data: impl Iterator<Item = Bytes>) -> Vec<LogEntry> {
-        data.map(|data| LogEntry { index: 1, term, kind: KIND_COMMAND, data }).collect()
+        data.map(|data| LogEntry {
+            index: 1,
+            term,
+            kind: KIND_COMMAND,
+            data,
+        })
+        .collect()
     }
 
     fn old(term: u64) -> Vec<LogEntry> {
         let byte = |digits: &[u8]| {
             u8::from_str_radix(std::str::from_utf8(digits).expect("ASCII"), 16).expect("digits")
         };
-        let data = OLD.lines().map(|line| line.as_bytes().chunks(2).map(byte).collect());
+        let data = OLD
+            .lines()
+            .map(|line| line.as_bytes().chunks(2).map(byte).collect());
         entries(term, data)
     }
 
@@ -77,7 +89,11 @@ mod tests {
         for (snapshot, log, converted) in [
             (None, vec![old(1), old(2)], 2 * number),
             (None, vec![old(1), new(2, true), new(3, false)], number),
-            (Some(DataFormat::One), vec![old(4), new(5, true), new(6, true)], number),
+            (
+                Some(DataFormat::One),
+                vec![old(4), new(5, true), new(6, true)],
+                number,
+            ),
             (Some(DataFormat::One), vec![new(5, true)], 0),
             (None, vec![new(1, true), new(2, false)], 0),
             (None, vec![new(1, false)], 0),
@@ -86,7 +102,11 @@ mod tests {
             let mut log = log.concat();
             let before = log.clone();
             upgrade(snapshot, &mut log).expect("converted");
-            assert_eq!(log[converted..], before[converted..], "format 2 stays as it is");
+            assert_eq!(
+                log[converted..],
+                before[converted..],
+                "format 2 stays as it is"
+            );
             for entry in &log {
                 decode_entry(&entry.data).expect("today's format");
             }
@@ -98,6 +118,9 @@ mod tests {
         let mut log = old(1);
         log[3].data = Bytes::from_static(b"\x01damaged");
         let error = upgrade(None, &mut log).expect_err("refused").to_string();
-        assert!(error.contains("restore the data directory from a copy"), "{error}");
+        assert!(
+            error.contains("restore the data directory from a copy"),
+            "{error}"
+        );
     }
 }

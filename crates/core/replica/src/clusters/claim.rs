@@ -65,9 +65,10 @@ impl ClaimTag {
     pub fn of(member: &Member) -> Option<ClaimTag> {
         Some(match member.tags.get(SERVES_CONSUL)? {
             // An earlier version keeps no claim, so its offer must outrank all later ones.
-            "1" if member.tags.get(ROLE) == Some(ROLE_SERVER) => {
-                ClaimTag { claim: Claim::Held(Reverse(0)), awaited: None }
-            }
+            "1" if member.tags.get(ROLE) == Some(ROLE_SERVER) => ClaimTag {
+                claim: Claim::Held(Reverse(0)),
+                awaited: None,
+            },
             text => ClaimTag::parse(text),
         })
     }
@@ -97,7 +98,9 @@ impl fmt::Display for ClaimTag {
             Claim::Ready(Reverse(since)) => write!(out, "ready={since}")?,
             Claim::Held(Reverse(since)) => write!(out, "held={since}")?,
         }
-        self.awaited.map_or(Ok(()), |cluster| write!(out, " awaits={}", cluster.simple()))
+        self.awaited.map_or(Ok(()), |cluster| {
+            write!(out, " awaits={}", cluster.simple())
+        })
     }
 }
 
@@ -123,14 +126,26 @@ mod tests {
             ("held=5", Some(Withdrawn), "c", "held=5"),
             ("held=5", Some(Withdrawn), "ce", "reserved"),
         ] {
-            let rivals = if letters.contains('e') { Rivals::Electable } else { Rivals::None };
+            let rivals = if letters.contains('e') {
+                Rivals::Electable
+            } else {
+                Rivals::None
+            };
             let conduct = Conduct {
                 duty: Duty { mode, rivals },
                 is_offered: letters.contains('o'),
                 has_consul_clients: letters.contains('c'),
             };
             let claim = ClaimTag::parse(before).claim.next(conduct, 9);
-            assert_eq!(ClaimTag { claim, awaited: None }.to_string(), after, "{conduct:?}");
+            assert_eq!(
+                ClaimTag {
+                    claim,
+                    awaited: None
+                }
+                .to_string(),
+                after,
+                "{conduct:?}"
+            );
         }
     }
 

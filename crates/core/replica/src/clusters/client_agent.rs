@@ -44,7 +44,11 @@ pub struct OwnCluster {
 impl OwnCluster {
     /// The cluster that the agent has remembered, if any, and the one whose place it has taken.
     pub fn new(id: Option<ClusterId>, earlier: Option<ClusterId>) -> OwnCluster {
-        OwnCluster { id, earlier, ..OwnCluster::default() }
+        OwnCluster {
+            id,
+            earlier,
+            ..OwnCluster::default()
+        }
     }
 
     /// The cluster of this agent.
@@ -66,12 +70,15 @@ impl OwnCluster {
     /// server without data.
     pub fn may_use(&self, cluster: Uuid) -> bool {
         // One that had everything in memory has another cluster after a restart.
-        self.id.is_none_or(|own_id| own_id.is_temporary || own_id.id == cluster)
+        self.id
+            .is_none_or(|own_id| own_id.is_temporary || own_id.id == cluster)
     }
 
     /// Why this agent uses no server although there are some, and how it goes on.
     pub fn why_no_server(&self) -> Option<String> {
-        let own_id = self.id.filter(|_| self.servers.is_empty() && !self.foreign.is_empty())?;
+        let own_id = self
+            .id
+            .filter(|_| self.servers.is_empty() && !self.foreign.is_empty())?;
         let foreign: Vec<&str> = self.foreign.keys().map(String::as_str).collect();
         Some(format!(
             "this agent belongs to the cluster {own_id}, and the servers in its pool ({}) to \
@@ -87,27 +94,42 @@ impl OwnCluster {
     fn successor(&self, members: &Members, datacenter: &str) -> Option<ClusterId> {
         let own_id = self.id?;
         let servers = servers(members, datacenter);
-        let answering = || servers.iter().filter(|server| server.status == PoolStatus::Alive);
+        let answering = || {
+            servers
+                .iter()
+                .filter(|server| server.status == PoolStatus::Alive)
+        };
         let clusters: SortedSet<Option<ClusterId>> =
             answering().map(|server| server.tag.cluster()).collect();
-        let only = clusters.first().copied().flatten().filter(|_| clusters.len() == 1)?;
+        let only = clusters
+            .first()
+            .copied()
+            .flatten()
+            .filter(|_| clusters.len() == 1)?;
         let may_return = |server: &&PoolServer| {
             let may_be_own = server.tag == ClusterTag::Unknown || server.is_of(own_id);
             may_be_own && server.status != PoolStatus::Left
         };
-        let size = servers.iter().filter(may_return).count().max(if has_shrunk(&servers, own_id) {
-            0
-        } else {
-            self.size
-        });
+        let size = servers
+            .iter()
+            .filter(may_return)
+            .count()
+            .max(if has_shrunk(&servers, own_id) {
+                0
+            } else {
+                self.size
+            });
         let is_as_large = answering().count() >= size;
         (only.id != own_id.id && is_as_large).then_some(only)
     }
 
     /// Uses another cluster from now on.
     fn replace(&mut self, successor: ClusterId, members: &Members, datacenter: &str) {
-        let may_return =
-            |cluster| servers(members, datacenter).iter().any(|server| server.is_of(cluster));
+        let may_return = |cluster| {
+            servers(members, datacenter)
+                .iter()
+                .any(|server| server.is_of(cluster))
+        };
         if self.earlier.is_none() || self.id.is_some_and(may_return) {
             self.earlier = self.id;
         }
@@ -117,10 +139,15 @@ impl OwnCluster {
 
     /// Processes a change of the pool.
     pub fn update(&mut self, members: &Members, datacenter: &str) {
-        let living = members.values().filter(|member| status(member) == PoolStatus::Alive);
+        let living = members
+            .values()
+            .filter(|member| status(member) == PoolStatus::Alive);
         self.rivals = Rivals::among(living.map(Program::of));
         let servers = servers(members, datacenter);
-        self.id = self.earlier.take_if(|earlier| is_answering(&servers, *earlier)).or(self.id);
+        self.id = self
+            .earlier
+            .take_if(|earlier| is_answering(&servers, *earlier))
+            .or(self.id);
         let clusters = || servers.iter().filter_map(|server| server.tag.cluster());
         self.id = match self.id {
             // Its servers had everything in memory.
@@ -130,13 +157,17 @@ impl OwnCluster {
                 None
             }
             // The servers with older data are not used any more.
-            Some(own_id) => clusters().filter(|known| known.id == own_id.id).max().max(self.id),
+            Some(own_id) => clusters()
+                .filter(|known| known.id == own_id.id)
+                .max()
+                .max(self.id),
             None => None,
         };
         // Servers of earlier versions do not say to which cluster they belong, so the agent does
         // not choose yet.
-        let has_old =
-            servers.iter().any(|server| server.is_old && server.status == PoolStatus::Alive);
+        let has_old = servers
+            .iter()
+            .any(|server| server.is_old && server.status == PoolStatus::Alive);
         self.id = self.id.or_else(|| {
             if has_old || self.is_joining {
                 return None;
@@ -144,13 +175,28 @@ impl OwnCluster {
             let agents = members.values().filter(|member| is_of(member, datacenter));
             let agents = agents.filter(|member| status(member) != PoolStatus::Left);
             choose(agents.map(|member| {
-                (ClusterTag::of(member), server_address(member).map(|_| status(member)))
+                (
+                    ClusterTag::of(member),
+                    server_address(member).map(|_| status(member)),
+                )
             }))
         });
-        if let Some(id) = self.id.filter(|id| !self.is_joining && is_answering(&servers, *id)) {
-            let members = servers.iter().filter(|server| server.status != PoolStatus::Left);
-            let size = members.filter(|server| server.is_of(id)).count().min(SERVERS_USUAL);
-            self.size = if has_shrunk(&servers, id) { size } else { size.max(self.size) };
+        if let Some(id) = self
+            .id
+            .filter(|id| !self.is_joining && is_answering(&servers, *id))
+        {
+            let members = servers
+                .iter()
+                .filter(|server| server.status != PoolStatus::Left);
+            let size = members
+                .filter(|server| server.is_of(id))
+                .count()
+                .min(SERVERS_USUAL);
+            self.size = if has_shrunk(&servers, id) {
+                size
+            } else {
+                size.max(self.size)
+            };
         }
         let is_own = |server: &&PoolServer| match (self.id, server.tag) {
             (_, ClusterTag::Unknown) => true,
@@ -253,27 +299,43 @@ impl PoolServer {
         let (name, tag) = (member.name.to_string(), ClusterTag::of(member));
         let (status, disk) = (status(member), DiskHealth::of(member));
         let is_old = tag == ClusterTag::Unknown && member.tags.get(PORT_VERSION).is_none();
-        Some(PoolServer { name, address, status, tag, disk, is_old })
+        Some(PoolServer {
+            name,
+            address,
+            status,
+            tag,
+            disk,
+            is_old,
+        })
     }
 
     /// True if it belongs to this cluster, also with data from before a recovery.
     fn is_of(&self, cluster: ClusterId) -> bool {
-        self.tag.cluster().is_some_and(|tagged| tagged.id == cluster.id)
+        self.tag
+            .cluster()
+            .is_some_and(|tagged| tagged.id == cluster.id)
     }
 }
 
 fn servers(members: &Members, datacenter: &str) -> Vec<PoolServer> {
-    members.values().filter_map(|member| PoolServer::of(member, datacenter)).collect()
+    members
+        .values()
+        .filter_map(|member| PoolServer::of(member, datacenter))
+        .collect()
 }
 
 /// True if a server has left this cluster. Then only the pool knows how many there are.
 fn has_shrunk(servers: &[PoolServer], cluster: ClusterId) -> bool {
-    servers.iter().any(|server| server.status == PoolStatus::Left && server.is_of(cluster))
+    servers
+        .iter()
+        .any(|server| server.status == PoolStatus::Left && server.is_of(cluster))
 }
 
 /// True if a server of this cluster answers.
 fn is_answering(servers: &[PoolServer], cluster: ClusterId) -> bool {
-    servers.iter().any(|server| server.status == PoolStatus::Alive && server.is_of(cluster))
+    servers
+        .iter()
+        .any(|server| server.status == PoolStatus::Alive && server.is_of(cluster))
 }
 
 /// The addresses of the best servers that there are: those that answer and have a good disk, or
@@ -287,7 +349,10 @@ fn best<'a>(servers: impl Iterator<Item = &'a PoolServer>) -> BTreeSet<SocketAdd
     };
     let mut ranked = SortedMap::<u8, BTreeSet<SocketAddr>>::new();
     for server in servers.filter(|server| server.status != PoolStatus::Left) {
-        ranked.entry(rank(server)).or_default().insert(server.address);
+        ranked
+            .entry(rank(server))
+            .or_default()
+            .insert(server.address);
     }
     ranked.pop_first().map(|(_, best)| best).unwrap_or_default()
 }
@@ -320,15 +385,32 @@ mod tests {
             } else if !cluster.is_empty() {
                 tags.insert(CLUSTER, cluster);
             }
-            let tags = tags.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let tags = tags
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()));
             let tags = Tags::new(&tags.collect()).unwrap();
             let name = NodeName::from(*name);
             let address = ([10, 0, 0, u8::try_from(number).unwrap()], 8301).into();
             let has_failed = name.starts_with(char::is_uppercase);
-            let status = if has_failed { MemberStatus::Failed } else { MemberStatus::Alive };
+            let status = if has_failed {
+                MemberStatus::Failed
+            } else {
+                MemberStatus::Alive
+            };
             let versions = [1, 5, 2, 2, 5, 4];
-            let description = NodeDescription { name: name.clone(), address, tags, versions };
-            (name, Member { description: description.into(), status })
+            let description = NodeDescription {
+                name: name.clone(),
+                address,
+                tags,
+                versions,
+            };
+            (
+                name,
+                Member {
+                    description: description.into(),
+                    status,
+                },
+            )
         };
         agents.iter().enumerate().map(member).collect()
     }
@@ -346,7 +428,10 @@ mod tests {
     #[test]
     fn a_new_agent_takes_the_cluster_of_most_agents_and_keeps_it() {
         let mut own_cluster = OwnCluster::default();
-        assert_eq!(used(&mut own_cluster, &[("s0", "none"), ("s1", "begins")]), [0, 1]);
+        assert_eq!(
+            used(&mut own_cluster, &[("s0", "none"), ("s1", "begins")]),
+            [0, 1]
+        );
         assert_eq!(own_cluster.id(), None);
         let agents = [("s0", B), ("s1", A), ("c1", A), ("s2", "none")];
         assert_eq!(used(&mut own_cluster, &agents), [1]);
@@ -355,20 +440,36 @@ mod tests {
         assert_eq!(remembered.to_string(), A);
         let mut own_cluster = OwnCluster::new(Some(remembered), None);
         assert!(used(&mut own_cluster, &[("s0", B), ("s1", B), ("s2", "none")]).is_empty());
-        assert_eq!(used(&mut own_cluster, &[("s0", B), ("S1", A)]), [1], "it may come back");
-        assert_eq!(used(&mut own_cluster, &[("s0", B), ("s1", "")]), [1], "an earlier version");
+        assert_eq!(
+            used(&mut own_cluster, &[("s0", B), ("S1", A)]),
+            [1],
+            "it may come back"
+        );
+        assert_eq!(
+            used(&mut own_cluster, &[("s0", B), ("s1", "")]),
+            [1],
+            "an earlier version"
+        );
     }
 
     #[test]
     fn a_new_agent_uses_no_cluster_before_it_knows_the_pool() {
-        let mut own_cluster = OwnCluster { is_joining: true, ..OwnCluster::default() };
+        let mut own_cluster = OwnCluster {
+            is_joining: true,
+            ..OwnCluster::default()
+        };
         assert!(used(&mut own_cluster, &[("s0", B)]).is_empty());
         assert_eq!(used(&mut own_cluster, &[("s0", B), ("s1", "none")]), [1]);
         own_cluster.is_joining = false;
-        assert_eq!(used(&mut own_cluster, &[("s0", B), ("s1", A), ("c1", A)]), [1]);
+        assert_eq!(
+            used(&mut own_cluster, &[("s0", B), ("s1", A), ("c1", A)]),
+            [1]
+        );
         // One that remembers its cluster does not wait.
-        let mut own_cluster =
-            OwnCluster { is_joining: true, ..OwnCluster::new(own_cluster.id(), None) };
+        let mut own_cluster = OwnCluster {
+            is_joining: true,
+            ..OwnCluster::new(own_cluster.id(), None)
+        };
         assert_eq!(used(&mut own_cluster, &[("s0", B), ("s1", A)]), [1]);
     }
 
@@ -385,8 +486,9 @@ mod tests {
             (&[("s0", B), ("S1", A), ("S2", "")], None),
             (&[("s0", B), ("s1", B), ("S2", A), ("S3", A)], Some(B)),
         ] {
-            let successor =
-                own_cluster.successor(&pool(agents), "dc1").map(|found| found.to_string());
+            let successor = own_cluster
+                .successor(&pool(agents), "dc1")
+                .map(|found| found.to_string());
             assert_eq!(successor.as_deref(), expected, "{agents:?}");
         }
     }
@@ -400,7 +502,10 @@ mod tests {
 
     impl Agent {
         fn new(own_cluster: OwnCluster) -> Agent {
-            Agent { own: own_cluster, ..Agent::default() }
+            Agent {
+                own: own_cluster,
+                ..Agent::default()
+            }
         }
 
         /// Its cluster after a change of the pool.
@@ -419,13 +524,24 @@ mod tests {
         let (begins, works) = ([("S0", A), ("s1", "none")], [("S0", A), ("s1", B)]);
         for seconds in [1, 60] {
             agent.replacement.joined("c1");
-            assert_eq!(agent.cluster(seconds, &works), A, "`retry_join` did not lead to it");
+            assert_eq!(
+                agent.cluster(seconds, &works),
+                A,
+                "`retry_join` did not lead to it"
+            );
         }
         agent.replacement.joined("s1");
         assert_eq!(agent.cluster(61, &begins), A);
         assert_eq!(agent.cluster(70, &works), A);
-        assert_eq!(agent.replacement.next_deadline(), Some(Duration::from_secs(80)));
-        assert_eq!(agent.cluster(79, &works), A, "the servers may be down for a moment");
+        assert_eq!(
+            agent.replacement.next_deadline(),
+            Some(Duration::from_secs(80))
+        );
+        assert_eq!(
+            agent.cluster(79, &works),
+            A,
+            "the servers may be down for a moment"
+        );
         assert_eq!(agent.cluster(80, &works), B);
         assert_eq!(agent.cluster(200, &works), B);
     }
@@ -443,7 +559,10 @@ mod tests {
         agent = Agent::new(OwnCluster::new(agent.own.id(), agent.own.earlier()));
         assert_eq!(agent.cluster(31, &[("s0", C)]), C);
         assert_eq!(agent.cluster(31, &[("s0", C), ("s1", A)]), A);
-        assert_eq!(agent.own.servers, BTreeSet::from([([10, 0, 0, 1], 8300).into()]));
+        assert_eq!(
+            agent.own.servers,
+            BTreeSet::from([([10, 0, 0, 1], 8300).into()])
+        );
         assert_eq!(agent.cluster(99, &[("s0", C), ("S1", A)]), A);
     }
 
@@ -451,9 +570,15 @@ mod tests {
     fn an_agent_does_not_choose_while_servers_of_an_earlier_version_run() {
         let mut own_cluster = OwnCluster::default();
         // The first one was started by mistake, and has a later version than the others.
-        assert_eq!(used(&mut own_cluster, &[("s0", B), ("s1", ""), ("s2", "")]), [1, 2]);
+        assert_eq!(
+            used(&mut own_cluster, &[("s0", B), ("s1", ""), ("s2", "")]),
+            [1, 2]
+        );
         assert_eq!(own_cluster.id(), None);
-        assert_eq!(used(&mut own_cluster, &[("s0", B), ("s1", A), ("s2", A)]), [1, 2]);
+        assert_eq!(
+            used(&mut own_cluster, &[("s0", B), ("s1", A), ("s2", A)]),
+            [1, 2]
+        );
     }
 
     #[test]
@@ -462,7 +587,10 @@ mod tests {
         let mut members = pool(&[("s0", B), ("S1", B), ("s2", "none"), ("s3", A)]);
         own_cluster.update(&members, "dc1");
         let foreign = |numbers: &[u8]| -> BTreeSet<SocketAddr> {
-            numbers.iter().map(|number| ([10, 0, 0, *number], 8300).into()).collect()
+            numbers
+                .iter()
+                .map(|number| ([10, 0, 0, *number], 8300).into())
+                .collect()
         };
         assert_eq!(own_cluster.foreign_addresses, foreign(&[0, 1]));
         // The new server of this address has a name other than the one that has failed.
@@ -475,28 +603,63 @@ mod tests {
     #[test]
     fn servers_with_a_bad_disk_are_used_only_without_others() {
         let mut own_cluster = OwnCluster::default();
-        assert_eq!(used(&mut own_cluster, &[("s0", "disk full"), ("s1", ""), ("s2", "")]), [1, 2]);
-        assert_eq!(used(&mut own_cluster, &[("s0", "disk full"), ("s1", "disk stalled")]), [0, 1]);
-        assert_eq!(used(&mut own_cluster, &[("s0", "disk full"), ("S1", "")]), [0]);
+        assert_eq!(
+            used(
+                &mut own_cluster,
+                &[("s0", "disk full"), ("s1", ""), ("s2", "")]
+            ),
+            [1, 2]
+        );
+        assert_eq!(
+            used(
+                &mut own_cluster,
+                &[("s0", "disk full"), ("s1", "disk stalled")]
+            ),
+            [0, 1]
+        );
+        assert_eq!(
+            used(&mut own_cluster, &[("s0", "disk full"), ("S1", "")]),
+            [0]
+        );
     }
 
     #[test]
     fn servers_with_data_from_before_a_recovery_are_not_used() {
         let (mut own_cluster, recovered) = (OwnCluster::default(), format!("{A} 1"));
-        assert_eq!(used(&mut own_cluster, &[("s0", A), ("s1", A), ("s2", A)]), [0, 1, 2]);
-        assert_eq!(used(&mut own_cluster, &[("s0", &recovered), ("s1", A), ("s2", A)]), [0]);
-        assert!(used(&mut own_cluster, &[("s1", A), ("s2", A)]).is_empty(), "they have older data");
+        assert_eq!(
+            used(&mut own_cluster, &[("s0", A), ("s1", A), ("s2", A)]),
+            [0, 1, 2]
+        );
+        assert_eq!(
+            used(
+                &mut own_cluster,
+                &[("s0", &recovered), ("s1", A), ("s2", A)]
+            ),
+            [0]
+        );
+        assert!(
+            used(&mut own_cluster, &[("s1", A), ("s2", A)]).is_empty(),
+            "they have older data"
+        );
     }
 
     #[test]
     fn a_cluster_in_memory_is_forgotten_with_its_servers() {
-        let (mut own_cluster, [first, second]) =
-            (OwnCluster::default(), [A, B].map(|id| id.to_owned() + " dev"));
+        let (mut own_cluster, [first, second]) = (
+            OwnCluster::default(),
+            [A, B].map(|id| id.to_owned() + " dev"),
+        );
         assert_eq!(used(&mut own_cluster, &[("s0", &first)]), [0]);
         assert_eq!(used(&mut own_cluster, &[("s0", &second)]), [0]);
         // Other agents never choose it.
         let mut own_cluster = OwnCluster::default();
-        assert_eq!(used(&mut own_cluster, &[("s0", &second), ("c1", &second), ("s1", A)]), [2]);
+        assert_eq!(
+            used(
+                &mut own_cluster,
+                &[("s0", &second), ("c1", &second), ("s1", A)]
+            ),
+            [2]
+        );
     }
 
     #[test]

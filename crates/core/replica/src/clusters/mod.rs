@@ -62,7 +62,11 @@ impl fmt::Display for ClusterId {
         if self.recoveries > 0 {
             write!(out, " {}", self.recoveries)?;
         }
-        if self.is_temporary { write!(out, " {TEMPORARY}") } else { Ok(()) }
+        if self.is_temporary {
+            write!(out, " {TEMPORARY}")
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -76,9 +80,15 @@ impl FromStr for ClusterId {
 
     fn from_str(text: &str) -> Result<ClusterId, InvalidClusterId> {
         let mut words = text.split_whitespace();
-        let id = words.next().and_then(|id| Uuid::try_parse(id).ok()).filter(|id| !id.is_nil());
-        let mut found =
-            ClusterId { id: id.ok_or(InvalidClusterId)?, recoveries: 0, is_temporary: false };
+        let id = words
+            .next()
+            .and_then(|id| Uuid::try_parse(id).ok())
+            .filter(|id| !id.is_nil());
+        let mut found = ClusterId {
+            id: id.ok_or(InvalidClusterId)?,
+            recoveries: 0,
+            is_temporary: false,
+        };
         // Later versions may say more.
         for word in words {
             found.is_temporary |= word == TEMPORARY;
@@ -95,7 +105,11 @@ impl ClusterTag {
             Some(EMPTY) => ClusterTag::Empty,
             Some(text) => {
                 let is_new = text.split_whitespace().any(|word| word == NEW);
-                let known = if is_new { ClusterTag::New } else { ClusterTag::Of };
+                let known = if is_new {
+                    ClusterTag::New
+                } else {
+                    ClusterTag::Of
+                };
                 text.parse().map_or(ClusterTag::Unknown, known)
             }
             None => ClusterTag::Unknown,
@@ -129,10 +143,13 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     let [own_cluster, other] = names.map(|name| tag(name).cluster());
     let clusters = [own_cluster?, other?];
     let servers = |cluster: ClusterId| -> Vec<ClusterTag> {
-        let servers = members.values().filter(|member| server_address(member).is_some());
+        let servers = members
+            .values()
+            .filter(|member| server_address(member).is_some());
         let servers = servers.filter(|member| status(member) == PoolStatus::Alive);
         let tags = servers.map(ClusterTag::of);
-        tags.filter(|tag| tag.cluster().is_some_and(|tagged| tagged.id == cluster.id)).collect()
+        tags.filter(|tag| tag.cluster().is_some_and(|tagged| tagged.id == cluster.id))
+            .collect()
     };
     let lasts =
         |tag: &ClusterTag| matches!(tag, ClusterTag::Of(own_cluster) if !own_cluster.is_temporary);
@@ -165,9 +182,20 @@ pub(crate) fn choose(
     // A new one may end soon. Of two with equally many agents, one that answers. If both do, all
     // choose the same.
     let rank = |(cluster, known): &(ClusterId, Agents)| {
-        let ClusterId { id, recoveries, is_temporary } = *cluster;
+        let ClusterId {
+            id,
+            recoveries,
+            is_temporary,
+        } = *cluster;
         let lasts = known.lasts || known.servers >= SERVERS_USUAL;
-        (!is_temporary, lasts, known.count, recoveries, known.is_answering, id)
+        (
+            !is_temporary,
+            lasts,
+            known.count,
+            recoveries,
+            known.is_answering,
+            id,
+        )
     };
     let clusters = agents.into_iter().filter(|(_, known)| known.servers > 0);
     clusters.max_by_key(rank).map(|(cluster, _)| cluster)
@@ -192,10 +220,17 @@ mod tests {
 
     #[test]
     fn tags_keep_their_meaning() {
-        for text in [A.to_owned(), format!("{A} 3"), format!("{A} dev"), format!("{A} 3 dev")] {
+        for text in [
+            A.to_owned(),
+            format!("{A} 3"),
+            format!("{A} dev"),
+            format!("{A} 3 dev"),
+        ] {
             assert_eq!(text.parse::<ClusterId>().unwrap().to_string(), text);
         }
-        let later = format!("{A} 2 of-a-later-version").parse::<ClusterId>().unwrap();
+        let later = format!("{A} 2 of-a-later-version")
+            .parse::<ClusterId>()
+            .unwrap();
         assert_eq!(later.to_string(), format!("{A} 2"));
         // An earlier version reads the tag of a new cluster as that of any other.
         let new = ClusterTag::New(A.parse().unwrap()).value().unwrap();
@@ -210,11 +245,18 @@ mod tests {
         use PoolStatus::{Alive, Failed};
         let tag = |id| {
             let id = Uuid::from_u128(id);
-            ClusterTag::Of(ClusterId { id, recoveries: 0, is_temporary: false })
+            ClusterTag::Of(ClusterId {
+                id,
+                recoveries: 0,
+                is_temporary: false,
+            })
         };
-        for (first, second, expected) in
-            [(Alive, Alive, 2), (Alive, Failed, 1), (Failed, Alive, 2), (Failed, Failed, 2)]
-        {
+        for (first, second, expected) in [
+            (Alive, Alive, 2),
+            (Alive, Failed, 1),
+            (Failed, Alive, 2),
+            (Failed, Failed, 2),
+        ] {
             let chosen = choose([(tag(1), Some(first)), (tag(2), Some(second))].into_iter());
             assert_eq!(chosen, tag(expected).cluster(), "{first:?} {second:?}");
         }
@@ -222,12 +264,23 @@ mod tests {
 
     #[test]
     fn a_small_new_cluster_is_chosen_only_without_one_that_lasts() {
-        let id = |id| ClusterId { id: Uuid::from_u128(id), recoveries: 0, is_temporary: false };
+        let id = |id| ClusterId {
+            id: Uuid::from_u128(id),
+            recoveries: 0,
+            is_temporary: false,
+        };
         let server = |tag| (tag, Some(PoolStatus::Alive));
-        let new = [server(ClusterTag::New(id(2))), server(ClusterTag::New(id(2)))];
+        let new = [
+            server(ClusterTag::New(id(2))),
+            server(ClusterTag::New(id(2))),
+        ];
         assert_eq!(choose(new.into_iter()), Some(id(2)));
         let both = new.into_iter().chain([server(ClusterTag::Of(id(1)))]);
         assert_eq!(choose(both.clone()), Some(id(1)));
-        assert_eq!(choose(both.chain([new[0]])), Some(id(2)), "three servers are no mistake");
+        assert_eq!(
+            choose(both.chain([new[0]])),
+            Some(id(2)),
+            "three servers are no mistake"
+        );
     }
 }

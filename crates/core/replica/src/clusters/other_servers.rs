@@ -45,13 +45,21 @@ impl OtherServers {
     pub fn of(members: &Members, datacenter: &str, own_name: &str) -> OtherServers {
         let cluster = |member: &Member| ClusterTag::of(member).cluster().map(|cluster| cluster.id);
         let own_cluster = members.get(own_name).and_then(cluster);
-        let own_tag = members.get(own_name).and_then(ClaimTag::of).unwrap_or_default();
-        let mut found = OtherServers { awaited: own_tag.awaited, ..OtherServers::default() };
+        let own_tag = members
+            .get(own_name)
+            .and_then(ClaimTag::of)
+            .unwrap_or_default();
+        let mut found = OtherServers {
+            awaited: own_tag.awaited,
+            ..OtherServers::default()
+        };
         let mut contenders = SortedMap::<Uuid, Contender>::new();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
             found.lists_consul_server |= Program::of(member).is_consul_server();
             let claimant = ClaimTag::of(member).and_then(|tag| Some((cluster(member)?, tag.claim)));
-            found.awaited.take_if(|awaited| claimant.is_some_and(|(id, _)| id == *awaited));
+            found
+                .awaited
+                .take_if(|awaited| claimant.is_some_and(|(id, _)| id == *awaited));
             if status(member) == PoolStatus::Left {
                 continue;
             }
@@ -62,10 +70,13 @@ impl OtherServers {
                 contenders.entry(id).or_default().add(member, claim);
             }
         }
-        let own = own_cluster.and_then(|id| contenders.get(&id)).map(|own| own.claim);
+        let own = own_cluster
+            .and_then(|id| contenders.get(&id))
+            .map(|own| own.claim);
         found.own_claim = own.unwrap_or(own_tag.claim);
-        let first =
-            contenders.into_iter().max_by_key(|(id, rival)| (rival.claim, rival.lasts, *id));
+        let first = contenders
+            .into_iter()
+            .max_by_key(|(id, rival)| (rival.claim, rival.lasts, *id));
         if let (Some((id, first)), Some(own)) = (first, own)
             && Some(id) != own_cluster
             // Two clusters that have never served have nothing to settle.
@@ -109,7 +120,9 @@ mod tests {
 
     fn member(id: u8, tags: &[(&str, &str)], status: MemberStatus) -> (NodeName, Member) {
         let tags = tags.iter().chain(&[("dc", "dc1")]);
-        let tags = tags.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        let tags = tags
+            .map(|(name, value)| (name.to_string(), value.to_string()))
+            .collect();
         let name = NodeName::from(format!("s{id}").as_str());
         let description = NodeDescription {
             name: name.clone(),
@@ -117,7 +130,13 @@ mod tests {
             tags: Tags::new(&tags).unwrap(),
             versions: [1, 5, 2, 2, 5, 4],
         };
-        (name, Member { description: description.into(), status })
+        (
+            name,
+            Member {
+                description: description.into(),
+                status,
+            },
+        )
     }
 
     #[test]
@@ -148,7 +167,11 @@ mod tests {
             ("1", "held=5", [false, true]),
             ("none", "held=5", [true, false]),
         ] {
-            let tags = [(SERVES_CONSUL, first), ("cluster", &cluster), (ROLE, ROLE_SERVER)];
+            let tags = [
+                (SERVES_CONSUL, first),
+                ("cluster", &cluster),
+                (ROLE, ROLE_SERVER),
+            ];
             let members = Members::from([member(1, &tags, Alive), server(2, second, Alive)]);
             let yields = |name| OtherServers::of(&members, "dc1", name).winner.is_some();
             assert_eq!(["s1", "s2"].map(yields), expected, "{members:?}");
@@ -160,11 +183,16 @@ mod tests {
         let awaiting =
             |id, other| server(id, &format!("1 awaits={}", Uuid::from_u128(other)), Alive);
         let yields = |members: &[_]| {
-            OtherServers::of(&members.iter().cloned().collect(), "dc1", "s2").winner.is_some()
+            OtherServers::of(&members.iter().cloned().collect(), "dc1", "s2")
+                .winner
+                .is_some()
         };
         assert!(yields(&[awaiting(2, 1)]));
         assert!(!yields(&[awaiting(2, 1), server(1, "held=5", Left)]));
-        assert!(!yields(&[awaiting(2, 1), awaiting(1, 2)]), "both cannot stay back");
+        assert!(
+            !yields(&[awaiting(2, 1), awaiting(1, 2)]),
+            "both cannot stay back"
+        );
         assert!(!yields(&[awaiting(2, 2)]), "it has joined that cluster");
     }
 

@@ -52,7 +52,11 @@ impl ElectionTimeout {
             self.candidacies += 1;
         }
         let is_refused = raft.prs().votes().values().any(|is_granted| !is_granted);
-        if is_refused { self.refused_ticks } else { self.vote_ticks }
+        if is_refused {
+            self.refused_ticks
+        } else {
+            self.vote_ticks
+        }
     }
 }
 

@@ -17,7 +17,12 @@ pub(super) fn log_entry(entry: &Entry) -> LogEntry {
         EntryType::EntryNormal => KIND_COMMAND,
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => KIND_MEMBERS,
     };
-    LogEntry { index: entry.index, term: entry.term, kind, data: entry.data.clone() }
+    LogEntry {
+        index: entry.index,
+        term: entry.term,
+        kind,
+        data: entry.data.clone(),
+    }
 }
 
 pub(super) fn raft_entry(entry: &LogEntry) -> Entry {

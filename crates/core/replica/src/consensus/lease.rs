@@ -22,7 +22,11 @@ pub(crate) struct Lease {
 
 impl Lease {
     pub fn new(election_timeout: Duration) -> Lease {
-        Lease { length: election_timeout / 2, until: Duration::ZERO, renewal: None }
+        Lease {
+            length: election_timeout / 2,
+            until: Duration::ZERO,
+            renewal: None,
+        }
     }
 
     /// True if a heartbeat must renew the lease.

@@ -47,13 +47,19 @@ pub(super) fn change_entry(changes: &[(u64, MemberChange)]) -> ConfChangeV2 {
         ..ConfChangeSingle::default()
     };
     let changes: Vec<_> = changes.iter().map(single).collect();
-    ConfChangeV2 { changes: changes.into(), ..ConfChangeV2::default() }
+    ConfChangeV2 {
+        changes: changes.into(),
+        ..ConfChangeV2::default()
+    }
 }
 
 impl Members {
     /// A cluster with these voters.
     pub fn of_voters(voters: &[u64]) -> Members {
-        Members { voters: voters.to_vec(), ..Members::default() }
+        Members {
+            voters: voters.to_vec(),
+            ..Members::default()
+        }
     }
 
     /// True for a server that belongs to no cluster yet.
@@ -79,7 +85,11 @@ impl Members {
 
     /// The only member, if there is one.
     pub fn only(&self) -> Option<u64> {
-        match (self.voters.as_slice(), self.learners.as_slice(), self.old_voters.as_slice()) {
+        match (
+            self.voters.as_slice(),
+            self.learners.as_slice(),
+            self.old_voters.as_slice(),
+        ) {
             ([only], [], []) => Some(*only),
             _ => None,
         }
@@ -98,7 +108,10 @@ impl Members {
             (&FORMAT_VOTERS, rest) => {
                 let (voters, rest) = rest.as_chunks();
                 let voters = voters.iter().copied().map(u64::from_be_bytes).collect();
-                let members = Members { voters, ..Members::default() };
+                let members = Members {
+                    voters,
+                    ..Members::default()
+                };
                 rest.is_empty().then_some((DataFormat::One, members))
             }
             _ => None,
@@ -139,7 +152,12 @@ mod tests {
 
     #[test]
     fn the_voters_of_an_older_snapshot_are_read() {
-        let bytes = [&[FORMAT_VOTERS][..], &7_u64.to_be_bytes(), &9_u64.to_be_bytes()].concat();
+        let bytes = [
+            &[FORMAT_VOTERS][..],
+            &7_u64.to_be_bytes(),
+            &9_u64.to_be_bytes(),
+        ]
+        .concat();
         let expected = (DataFormat::One, Members::of_voters(&[7, 9]));
         assert_eq!(Members::decode(&bytes), Some(expected));
         assert_eq!(Members::decode(&bytes[..10]), None);

@@ -90,12 +90,18 @@ impl MessageKind {
 
     /// True if the sender answers entries, a snapshot or a heartbeat of a leader.
     pub fn is_answer_to_leader(self) -> bool {
-        matches!(self, MessageKind::AppendResponse | MessageKind::HeartbeatResponse)
+        matches!(
+            self,
+            MessageKind::AppendResponse | MessageKind::HeartbeatResponse
+        )
     }
 
     /// True if the message of a follower says nothing about its log.
     pub fn needs_no_log(self) -> bool {
-        matches!(self, MessageKind::HeartbeatResponse | MessageKind::ReadIndex)
+        matches!(
+            self,
+            MessageKind::HeartbeatResponse | MessageKind::ReadIndex
+        )
     }
 }
 
@@ -104,14 +110,26 @@ const KINDS: [(MessageKind, MessageType); 12] = [
     (MessageKind::Append, MessageType::MsgAppend),
     (MessageKind::AppendResponse, MessageType::MsgAppendResponse),
     (MessageKind::Heartbeat, MessageType::MsgHeartbeat),
-    (MessageKind::HeartbeatResponse, MessageType::MsgHeartbeatResponse),
+    (
+        MessageKind::HeartbeatResponse,
+        MessageType::MsgHeartbeatResponse,
+    ),
     (MessageKind::PreVote, MessageType::MsgRequestPreVote),
-    (MessageKind::PreVoteResponse, MessageType::MsgRequestPreVoteResponse),
+    (
+        MessageKind::PreVoteResponse,
+        MessageType::MsgRequestPreVoteResponse,
+    ),
     (MessageKind::Vote, MessageType::MsgRequestVote),
-    (MessageKind::VoteResponse, MessageType::MsgRequestVoteResponse),
+    (
+        MessageKind::VoteResponse,
+        MessageType::MsgRequestVoteResponse,
+    ),
     (MessageKind::TimeoutNow, MessageType::MsgTimeoutNow),
     (MessageKind::ReadIndex, MessageType::MsgReadIndex),
-    (MessageKind::ReadIndexResponse, MessageType::MsgReadIndexResp),
+    (
+        MessageKind::ReadIndexResponse,
+        MessageType::MsgReadIndexResp,
+    ),
     (MessageKind::Snapshot, MessageType::MsgSnapshot),
 ];
 
@@ -150,7 +168,12 @@ impl RaftMessage {
         };
         let (from, to) = (message.from, message.to);
         // The replica sets the process.
-        Some(ServerMessage { from, process: 0, to, body })
+        Some(ServerMessage {
+            from,
+            process: 0,
+            to,
+            body,
+        })
     }
 
     /// The same for the `raft` crate.
@@ -174,8 +197,9 @@ impl RaftMessage {
             message.entries = self.entries.iter().map(raft_entry).collect();
         }
         if self.kind == MessageKind::Snapshot {
-            let members =
-                Members::decode(&message.context).map(|(_, members)| members).unwrap_or_default();
+            let members = Members::decode(&message.context)
+                .map(|(_, members)| members)
+                .unwrap_or_default();
             let (index, term) = (message.index, message.log_term);
             let metadata = message.mut_snapshot().mut_metadata();
             (metadata.index, metadata.term) = (index, term);
@@ -220,12 +244,15 @@ impl SentEntries {
             _ => true,
         });
         messages.reverse();
-        self.appends.extend(sending.into_iter().filter(|(.., count)| *count > 0));
+        self.appends
+            .extend(sending.into_iter().filter(|(.., count)| *count > 0));
         messages
     }
 
     fn repeats_acknowledgement(&mut self, message: &ServerMessage) -> bool {
-        let MessageBody::Raft(raft) = &message.body else { return false };
+        let MessageBody::Raft(raft) = &message.body else {
+            return false;
+        };
         let position = (!raft.reject).then_some((raft.term, raft.index));
         raft.kind == MessageKind::AppendResponse
             && std::mem::replace(&mut self.acknowledged, position) == position
@@ -235,7 +262,9 @@ impl SentEntries {
 
 /// True if a message sends or acknowledges entries, unlike a heartbeat.
 fn is_about_entries(message: &ServerMessage) -> bool {
-    let MessageBody::Raft(raft) = &message.body else { return false };
+    let MessageBody::Raft(raft) = &message.body else {
+        return false;
+    };
     matches!(raft.kind, MessageKind::Append | MessageKind::AppendResponse)
 }
 
@@ -247,10 +276,26 @@ mod tests {
     fn the_same_entries_are_sent_once_in_a_tick() {
         let append = |to, index, commit, count| {
             let kind = MessageKind::Append;
-            let entry = LogEntry { index: index + 1, term: 1, kind: 0, data: Bytes::new() };
+            let entry = LogEntry {
+                index: index + 1,
+                term: 1,
+                kind: 0,
+                data: Bytes::new(),
+            };
             let entries = vec![entry; count];
-            let raft = RaftMessage { kind, index, commit, entries, ..RaftMessage::default() };
-            ServerMessage { from: 1, process: 0, to, body: MessageBody::Raft(raft) }
+            let raft = RaftMessage {
+                kind,
+                index,
+                commit,
+                entries,
+                ..RaftMessage::default()
+            };
+            ServerMessage {
+                from: 1,
+                process: 0,
+                to,
+                body: MessageBody::Raft(raft),
+            }
         };
         let mut sent = SentEntries::default();
         let messages = vec![append(2, 5, 1, 1), append(3, 5, 1, 1), append(2, 5, 2, 1)];
@@ -269,9 +314,17 @@ mod tests {
     #[test]
     fn an_acknowledgement_is_repeated_only_after_a_rejection_or_a_tick() {
         let response = |reject| {
-            let raft =
-                RaftMessage { kind: MessageKind::AppendResponse, reject, ..RaftMessage::default() };
-            ServerMessage { from: 1, process: 0, to: 2, body: MessageBody::Raft(raft) }
+            let raft = RaftMessage {
+                kind: MessageKind::AppendResponse,
+                reject,
+                ..RaftMessage::default()
+            };
+            ServerMessage {
+                from: 1,
+                process: 0,
+                to: 2,
+                body: MessageBody::Raft(raft),
+            }
         };
         let mut sent = SentEntries::default();
         let counts = [false, false, true, true, false]

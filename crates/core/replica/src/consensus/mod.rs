@@ -184,7 +184,9 @@ impl Consensus {
     /// If the entry is invalid.
     pub fn apply_members(&mut self, data: &[u8]) -> Result<(), Fatal> {
         let mut change = ConfChangeV2::default();
-        change.merge_from_bytes(data).map_err(|error| Fatal::Consensus(error.to_string()))?;
+        change
+            .merge_from_bytes(data)
+            .map_err(|error| Fatal::Consensus(error.to_string()))?;
         let state = self.node.apply_conf_change(&change).map_err(failed)?;
         self.node.mut_store().members = Members::from(&state);
         Ok(())
@@ -202,13 +204,20 @@ impl Consensus {
             // The votes leave after the sync. Only then the time counts in which they may arrive.
             self.node.raft.election_elapsed = 0;
         }
-        if self.election_timeout.is_over(&self.node.raft, &mut self.entropy) {
+        if self
+            .election_timeout
+            .is_over(&self.node.raft, &mut self.entropy)
+        {
             self.node.raft.election_elapsed = 0;
             // The crate refuses while a change of the members is not applied.
             let _ = self.node.campaign();
         }
         self.ticks += 1;
-        self.writing_ticks = if self.is_writing() { self.writing_ticks + 1 } else { 0 };
+        self.writing_ticks = if self.is_writing() {
+            self.writing_ticks + 1
+        } else {
+            0
+        };
         if self.is_elected() {
             let progress = self.node.raft.prs().iter();
             let waits = progress.filter(|(_, progress)| progress.state == ProgressState::Snapshot);
@@ -263,7 +272,9 @@ impl Consensus {
         let progress = self.node.raft.prs().iter();
         let others = progress
             .filter(|(id, _)| **id != own_id && self.members().voters.contains(id) && may(**id));
-        others.max_by_key(|(_, progress)| progress.matched).map(|(id, _)| *id)
+        others
+            .max_by_key(|(_, progress)| progress.matched)
+            .map(|(id, _)| *id)
     }
 
     /// Asks a follower to take over. Until it does, or an election timeout has passed, this leader
@@ -306,7 +317,10 @@ impl Consensus {
         let mut next = Consensus::new(ConsensusStart {
             id: self.node.raft.id,
             members,
-            hard_state: HardState { commit: index, ..self.node.store().durable_hard_state() },
+            hard_state: HardState {
+                commit: index,
+                ..self.node.store().durable_hard_state()
+            },
             applied_index: index,
             applied_term: term,
             entries: Vec::new(),
@@ -328,12 +342,19 @@ impl Consensus {
     /// Proposes a change of the members. Several changes take effect together. False if that is not
     /// possible now.
     pub fn propose_members(&mut self, changes: &[(u64, MemberChange)]) -> bool {
-        self.node.propose_conf_change(Vec::new(), members::change_entry(changes)).is_ok()
+        self.node
+            .propose_conf_change(Vec::new(), members::change_entry(changes))
+            .is_ok()
     }
 
     /// True if a member lacks at most `missing_max` entries. An empty one lacks even the members.
     pub fn has_entries(&self, id: u64, missing_max: u64) -> bool {
-        let matched = self.node.raft.prs().get(id).map_or(0, |progress| progress.matched);
+        let matched = self
+            .node
+            .raft
+            .prs()
+            .get(id)
+            .map_or(0, |progress| progress.matched);
         matched > 0 && matched.saturating_add(missing_max) >= self.committed()
     }
 
@@ -352,7 +373,10 @@ impl Consensus {
             return None;
         }
         let bytes = data.len();
-        let entry = Entry { data: data.into(), ..Entry::default() };
+        let entry = Entry {
+            data: data.into(),
+            ..Entry::default()
+        };
         self.node.raft.append_entry(&mut [entry]).then_some(())?;
         self.unsynced.proposed_bytes += bytes;
         Some((self.last_index(), self.term()))
@@ -360,7 +384,13 @@ impl Consensus {
 
     /// The data of the last entry in the log, which this server has just proposed.
     pub fn last_entry(&self) -> Option<Bytes> {
-        self.node.raft.raft_log.unstable.entries.last().map(|entry| entry.data.clone())
+        self.node
+            .raft
+            .raft_log
+            .unstable
+            .entries
+            .last()
+            .map(|entry| entry.data.clone())
     }
 
     /// True if the cluster has other servers.
@@ -394,14 +424,26 @@ impl Consensus {
 
     /// The bytes of the entries in the log that are not durable yet.
     pub fn unsynced_bytes(&self) -> usize {
-        let UnsyncedBytes { proposed_bytes, pending_bytes, in_flight_bytes } = self.unsynced;
+        let UnsyncedBytes {
+            proposed_bytes,
+            pending_bytes,
+            in_flight_bytes,
+        } = self.unsynced;
         proposed_bytes + pending_bytes + in_flight_bytes
     }
 
     /// Removes the applied entries from memory. The log on disk keeps them.
     pub fn trim(&mut self, applied: u64) {
-        let copied = self.node.raft.prs().iter().map(|(id, _)| self.last_index_of(*id)).min();
-        self.node.mut_store().trim(applied, copied.unwrap_or(applied));
+        let copied = self
+            .node
+            .raft
+            .prs()
+            .iter()
+            .map(|(id, _)| self.last_index_of(*id))
+            .min();
+        self.node
+            .mut_store()
+            .trim(applied, copied.unwrap_or(applied));
     }
 
     /// Returns the work that is due now.
@@ -419,14 +461,24 @@ impl Consensus {
                 output.committed.push(log_entry(entry));
             }
             for state in ready.read_states() {
-                let number = state.request_ctx.last_chunk().copied().map(u64::from_be_bytes);
-                output.reads.extend(number.map(|number| (number, state.index)));
+                let number = state
+                    .request_ctx
+                    .last_chunk()
+                    .copied()
+                    .map(u64::from_be_bytes);
+                output
+                    .reads
+                    .extend(number.map(|number| (number, state.index)));
             }
             let number = ready.number();
             for message in ready.messages().iter().filter_map(RaftMessage::from_raft) {
                 self.outgoing.push(message);
             }
-            for message in ready.persisted_messages().iter().filter_map(RaftMessage::from_raft) {
+            for message in ready
+                .persisted_messages()
+                .iter()
+                .filter_map(RaftMessage::from_raft)
+            {
                 if self.may_leave_now(&message) {
                     self.outgoing.push(message);
                 } else {
@@ -457,14 +509,18 @@ impl Consensus {
         } else if self.in_flight.is_none() && self.pending_number > 0 {
             self.set_persisted(self.pending_number);
         }
-        output.messages = self.sent_entries.without_repeated(std::mem::take(&mut self.outgoing));
+        output.messages = self
+            .sent_entries
+            .without_repeated(std::mem::take(&mut self.outgoing));
         output
     }
 
     /// True for messages that say nothing about the log, if the term is durable: a slow disk must
     /// not look like a dead server.
     fn may_leave_now(&self, message: &ServerMessage) -> bool {
-        let MessageBody::Raft(raft) = &message.body else { return false };
+        let MessageBody::Raft(raft) = &message.body else {
+            return false;
+        };
         raft.kind.needs_no_log() && raft.term <= self.durable_term
     }
 

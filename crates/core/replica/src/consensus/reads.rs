@@ -65,7 +65,11 @@ impl Reads {
     /// `random` makes the numbers differ from those before a restart, to which answers may still
     /// arrive.
     pub fn new(random: u64) -> Reads {
-        Reads { process: random, last_number: random >> 1, ..Reads::default() }
+        Reads {
+            process: random,
+            last_number: random >> 1,
+            ..Reads::default()
+        }
     }
 
     /// Adds a read that waits for the quorum until `deadline`.
@@ -73,7 +77,11 @@ impl Reads {
         let has_room = self.queries_bytes + query.len() <= QUERIES_BYTES_MAX;
         let query = if has_room { query } else { Bytes::new() };
         self.queries_bytes += query.len();
-        self.new.push(UnconfirmedRead { request, deadline, query });
+        self.new.push(UnconfirmedRead {
+            request,
+            deadline,
+            query,
+        });
     }
 
     /// A number that consensus has not confirmed anything under.
@@ -98,7 +106,8 @@ impl Reads {
             return None;
         }
         let number = self.next_number();
-        self.unconfirmed.insert(number, (now, std::mem::take(&mut self.new)));
+        self.unconfirmed
+            .insert(number, (now, std::mem::take(&mut self.new)));
         Some(number)
     }
 
@@ -106,10 +115,26 @@ impl Reads {
     /// if it is useless to wait for the state of this server.
     pub fn confirm(&mut self, now: Duration, number: u64, committed: u64, is_stuck: bool) {
         let ask_at = if is_stuck { now } else { now + OWN_STATE_WAIT };
-        for read in self.unconfirmed.remove(&number).into_iter().flat_map(|(_, reads)| reads) {
-            let UnconfirmedRead { request, query, deadline } = read;
+        for read in self
+            .unconfirmed
+            .remove(&number)
+            .into_iter()
+            .flat_map(|(_, reads)| reads)
+        {
+            let UnconfirmedRead {
+                request,
+                query,
+                deadline,
+            } = read;
             let deadline = deadline.max(now + QUERY_WAIT);
-            self.confirmed.insert((committed, request), PendingRead { query, ask_at, deadline });
+            self.confirmed.insert(
+                (committed, request),
+                PendingRead {
+                    query,
+                    ask_at,
+                    deadline,
+                },
+            );
         }
     }
 
@@ -120,7 +145,10 @@ impl Reads {
         {
             let ((at, request), read) = first.remove_entry();
             self.queries_bytes -= read.query.len();
-            effects.push(Effect::ReadReady { request, result: Ok(ConfirmedRead::State(at)) });
+            effects.push(Effect::ReadReady {
+                request,
+                result: Ok(ConfirmedRead::State(at)),
+            });
         }
     }
 
@@ -132,21 +160,35 @@ impl Reads {
         let requests = due.map(|((at, request), read)| {
             read.ask_at = now + QUERY_WAIT;
             let (process, number, query) = (self.process, request.0, read.query.clone());
-            QueryRequest { process, number, at: *at, remaining_ms, query }
+            QueryRequest {
+                process,
+                number,
+                at: *at,
+                remaining_ms,
+                query,
+            }
         });
         requests.collect()
     }
 
     /// Processes an answer of the leader.
     pub fn receive(&mut self, response: QueryResponse, effects: &mut Vec<Effect>) {
-        let QueryResponse { process, number, at, answer } = response;
+        let QueryResponse {
+            process,
+            number,
+            at,
+            answer,
+        } = response;
         let key = (at, RequestId(number));
         if process == self.process
             && let Some(read) = self.confirmed.remove(&key)
         {
             self.queries_bytes -= read.query.len();
             let result = Ok(answer.map_or(ConfirmedRead::NoAnswer, ConfirmedRead::Answer));
-            effects.push(Effect::ReadReady { request: key.1, result });
+            effects.push(Effect::ReadReady {
+                request: key.1,
+                result,
+            });
         }
     }
 
@@ -158,13 +200,16 @@ impl Reads {
 
     /// Refuses the reads whose deadline has passed, and makes those new that have no answer yet.
     pub fn tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let lost =
-            self.unconfirmed.extract_if(.., |_, (sent_at, _)| *sent_at + RESEND_AFTER <= now);
+        let lost = self
+            .unconfirmed
+            .extract_if(.., |_, (sent_at, _)| *sent_at + RESEND_AFTER <= now);
         self.new.extend(lost.flat_map(|(_, (_, reads))| reads));
         let new = self.new.extract_if(.., |read| read.deadline <= now);
         let new = new.map(|read| (read.request, read.query));
         // This server may apply nothing, because of its disk.
-        let confirmed = self.confirmed.extract_if(.., |_, read| read.deadline <= now);
+        let confirmed = self
+            .confirmed
+            .extract_if(.., |_, read| read.deadline <= now);
         let confirmed = confirmed.map(|((_, request), read)| (request, read.query));
         for (request, query) in new.chain(confirmed) {
             self.queries_bytes -= query.len();
@@ -188,10 +233,25 @@ mod tests {
         }
         let number = reads.begin(second(0)).expect("new reads");
         reads.confirm(second(0), number, 5, true);
-        let [request] = &reads.take_queries(second(0))[..] else { panic!("one query") };
-        let QueryRequest { process, number, at, .. } = *request;
+        let [request] = &reads.take_queries(second(0))[..] else {
+            panic!("one query")
+        };
+        let QueryRequest {
+            process,
+            number,
+            at,
+            ..
+        } = *request;
         let mut effects = Vec::new();
-        reads.receive(QueryResponse { process, number, at, answer: None }, &mut effects);
+        reads.receive(
+            QueryResponse {
+                process,
+                number,
+                at,
+                answer: None,
+            },
+            &mut effects,
+        );
         reads.tick(second(6), &mut effects);
         assert_eq!(effects.len(), 1);
         reads.tick(second(7), &mut effects);
@@ -199,7 +259,10 @@ mod tests {
             Effect::ReadReady { request, result } => (request.0, result),
             other => panic!("{other:?}"),
         });
-        let expected = [(1, Ok(ConfirmedRead::NoAnswer)), (2, Err(ClusterError::NoLeader))];
+        let expected = [
+            (1, Ok(ConfirmedRead::NoAnswer)),
+            (2, Err(ClusterError::NoLeader)),
+        ];
         assert!(results.eq(expected));
         assert_eq!(reads.queries_bytes, 0);
     }

@@ -58,7 +58,10 @@ impl Tail {
         let mut hard_state = RaftHardState::default();
         hard_state.set_term(start.hard_state.term);
         hard_state.set_vote(start.hard_state.vote);
-        let last = start.entries.last().map_or(start.applied_index, |entry| entry.index);
+        let last = start
+            .entries
+            .last()
+            .map_or(start.applied_index, |entry| entry.index);
         let commit = start.hard_state.commit.max(start.applied_index).min(last);
         hard_state.set_commit(commit);
         Tail {
@@ -67,7 +70,11 @@ impl Tail {
             before_index: start.applied_index,
             before_term: start.applied_term,
             entries: start.entries.iter().map(raft_entry).collect(),
-            bytes: start.entries.iter().map(|entry| entry.data.len() + ENTRY_BYTES).sum(),
+            bytes: start
+                .entries
+                .iter()
+                .map(|entry| entry.data.len() + ENTRY_BYTES)
+                .sum(),
             snapshot: None,
             wants_snapshot: Cell::new(false),
             is_sending_snapshot: false,
@@ -83,11 +90,16 @@ impl Tail {
     }
 
     pub fn append(&mut self, entries: Vec<Entry>) {
-        let Some(first) = entries.first().map(Entry::get_index) else { return };
+        let Some(first) = entries.first().map(Entry::get_index) else {
+            return;
+        };
         while let Some(entry) = self.entries.pop_back_if(|entry| entry.get_index() >= first) {
             self.bytes -= entry.data.len() + ENTRY_BYTES;
         }
-        self.bytes += entries.iter().map(|entry| entry.data.len() + ENTRY_BYTES).sum::<usize>();
+        self.bytes += entries
+            .iter()
+            .map(|entry| entry.data.len() + ENTRY_BYTES)
+            .sum::<usize>();
         self.entries.extend(entries);
     }
 
@@ -103,7 +115,9 @@ impl Tail {
         while (self.before_index == 0
             || self.bytes > bytes_max
             || (self.bytes > TAIL_BYTES_MIN && self.before_index < copied))
-            && let Some(entry) = self.entries.pop_front_if(|entry| entry.get_index() <= through)
+            && let Some(entry) = self
+                .entries
+                .pop_front_if(|entry| entry.get_index() <= through)
         {
             self.before_index = entry.get_index();
             self.before_term = entry.get_term();
@@ -121,7 +135,10 @@ impl Tail {
 
 impl Storage for Tail {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        Ok(RaftState::new(self.hard_state.clone(), ConfState::from(&self.members)))
+        Ok(RaftState::new(
+            self.hard_state.clone(),
+            ConfState::from(&self.members),
+        ))
     }
 
     fn entries(
@@ -151,7 +168,9 @@ impl Storage for Tail {
         if index == self.before_index {
             return Ok(self.before_term);
         }
-        let position = self.position(index).ok_or(raft::Error::Store(StorageError::Compacted))?;
+        let position = self
+            .position(index)
+            .ok_or(raft::Error::Store(StorageError::Compacted))?;
         match self.entries.get(position) {
             Some(entry) => Ok(entry.get_term()),
             None => Err(raft::Error::Store(StorageError::Unavailable)),
@@ -163,7 +182,10 @@ impl Storage for Tail {
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.entries.back().map_or(self.before_index, Entry::get_index))
+        Ok(self
+            .entries
+            .back()
+            .map_or(self.before_index, Entry::get_index))
     }
 
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
@@ -172,7 +194,9 @@ impl Storage for Tail {
         };
         let Some(found) = self.snapshot.as_ref().filter(is_usable) else {
             self.wants_snapshot.set(true);
-            return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
+            return Err(raft::Error::Store(
+                StorageError::SnapshotTemporarilyUnavailable,
+            ));
         };
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();

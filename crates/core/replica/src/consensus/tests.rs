@@ -20,7 +20,9 @@ fn cluster() -> [Consensus; 3] {
     for from in (0..3).cycle().take(60) {
         servers[from].persisted();
         for message in servers[from].poll(0).messages {
-            let MessageBody::Raft(raft) = message.body else { panic!("a snapshot") };
+            let MessageBody::Raft(raft) = message.body else {
+                panic!("a snapshot")
+            };
             servers[usize::try_from(message.to).unwrap() - 1].receive(from as u64 + 1, raft);
         }
     }
@@ -77,6 +79,8 @@ fn only_a_leader_that_stays_accepts_entries() {
 
     let [mut leader, ..] = cluster();
     let removal = members::change_entry(&[(1, MemberChange::Remove)]);
-    leader.apply_members(&removal.write_to_bytes().unwrap()).unwrap();
+    leader
+        .apply_members(&removal.write_to_bytes().unwrap())
+        .unwrap();
     assert_eq!(leader.propose(vec![0]), None);
 }

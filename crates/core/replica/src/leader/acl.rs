@@ -59,21 +59,32 @@ impl AclTasks {
     pub fn keep(&mut self, report: &UsageReport) {
         let bytes =
             size_of_val(report) + size_of_val(report.uses.as_slice()) + encoded_bytes(report);
-        self.reports.insert(report.node.folded(), report.clone(), bytes);
+        self.reports
+            .insert(report.node.folded(), report.clone(), bytes);
     }
 
     /// The counts for one token. Once half of a message is full, only new rules are added.
     pub fn usage(&self, accessor: &str) -> Vec<UsageReport> {
         let (mut bytes, mut rules) = (0, SortedSet::new());
-        let by_node: SortedMap<_, _> =
-            self.reports.values().map(|report| (&report.node, report)).collect();
+        let by_node: SortedMap<_, _> = self
+            .reports
+            .values()
+            .map(|report| (&report.node, report))
+            .collect();
         let of_token = |report: &UsageReport| {
             let mut report = report.clone();
-            report.uses.retain(|UsedRight { accessor: id, client, rule, .. }| {
-                id == accessor
-                    && (rules.insert((client.is_some(), rule.clone()))
-                        || bytes < ANSWER_BYTES_MAX / 2)
-            });
+            report.uses.retain(
+                |UsedRight {
+                     accessor: id,
+                     client,
+                     rule,
+                     ..
+                 }| {
+                    id == accessor
+                        && (rules.insert((client.is_some(), rule.clone()))
+                            || bytes < ANSWER_BYTES_MAX / 2)
+                },
+            );
             bytes += encoded_bytes(&report);
             (bytes < ANSWER_BYTES_MAX).then_some(report)
         };

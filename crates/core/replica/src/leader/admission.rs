@@ -52,7 +52,12 @@ impl AdmissionContext<'_> {
         // The log may already contain the end of the session that holds the lock, but the state
         // does not yet. A lock after that entry would be granted, because the lock delay begins
         // only when the entry is applied.
-        let holder = self.apply.view().kv().get(key).and_then(|row| row.session())?;
+        let holder = self
+            .apply
+            .view()
+            .kv()
+            .get(key)
+            .and_then(|row| row.session())?;
         let may_end = self.leader_state.sessions.may_end(holder, self.apply.at());
         (may_end && holder.to_string() != session).then(|| lock_held_text(key))
     }
@@ -69,7 +74,11 @@ pub(crate) enum AdmissionResult {
 
 impl Admission {
     pub fn new(entropy: ChaCha12Rng, wall_ms: u64, acl: Arc<Resolver>) -> Admission {
-        Admission { entropy, wall_ms, acl }
+        Admission {
+            entropy,
+            wall_ms,
+            acl,
+        }
     }
 
     /// Checks and completes a command.
@@ -82,7 +91,11 @@ impl Admission {
             // Servers of earlier versions cannot read the more exact error.
             let is_known =
                 leader.leader_state.next_level(leader.apply.view()) >= level::LEVEL_STANDBY;
-            let error = if is_known { ClusterError::Standby } else { ClusterError::NoLeader };
+            let error = if is_known {
+                ClusterError::Standby
+            } else {
+                ClusterError::NoLeader
+            };
             return AdmissionResult::Failed(error);
         }
         let author = match self.authorize(leader.apply.view(), &write) {
@@ -91,7 +104,12 @@ impl Admission {
             Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
             Err(why) => return AdmissionResult::Failed(why.into()),
         };
-        let PendingWrite { mut command, options: Write { source, note, .. }, origin, .. } = write;
+        let PendingWrite {
+            mut command,
+            options: Write { source, note, .. },
+            origin,
+            ..
+        } = write;
         let level = leader.leader_state.next_level(leader.apply.view());
         if let Err(why) = command::may_write(level, &command) {
             return AdmissionResult::Answer(Outcome::Refused(why));
@@ -108,10 +126,21 @@ impl Admission {
             return AdmissionResult::Answer(Outcome::Flag(false));
         }
         self.add_ids(leader, &mut command);
-        let note = note.filter(|_| level >= level::LEVEL_HISTORY).unwrap_or_default();
-        let source = note.address.filter(|_| author.is_none()).map_or(source, Source::Client);
+        let note = note
+            .filter(|_| level >= level::LEVEL_HISTORY)
+            .unwrap_or_default();
+        let source = note
+            .address
+            .filter(|_| author.is_none())
+            .map_or(source, Source::Client);
         let (wall_ms, reason) = (self.wall_ms, note.reason);
-        let stamp = Stamp { wall_ms, author, source, reason, origin };
+        let stamp = Stamp {
+            wall_ms,
+            author,
+            source,
+            reason,
+            origin,
+        };
         AdmissionResult::Entry(stamp, Box::new(command))
     }
 
@@ -125,7 +154,9 @@ impl Admission {
         if needs_acl && !self.acl.settings.is_enabled {
             return Err(Denial::Disabled);
         }
-        let rights = self.acl.rights(view, &write.options.caller, || self.wall_ms)?;
+        let rights = self
+            .acl
+            .rights(view, &write.options.caller, || self.wall_ms)?;
         acl::admit(view, &rights, &write.command).map(|outcome| (rights, outcome))
     }
 
@@ -187,11 +218,17 @@ impl Admission {
 
 /// Source: transcript txn/more.
 fn lock_delay_text(key: &Key) -> String {
-    format!("failed to lock key {:?}, lock is in lock-delay", key.to_string())
+    format!(
+        "failed to lock key {:?}, lock is in lock-delay",
+        key.to_string()
+    )
 }
 
 /// The same text as in the state for a lock that another session holds. Source: transcript
 /// txn/more.
 fn lock_held_text(key: &Key) -> String {
-    format!("failed to lock key {:?}, lock is already held", key.to_string())
+    format!(
+        "failed to lock key {:?}, lock is already held",
+        key.to_string()
+    )
 }

@@ -30,7 +30,10 @@ impl IdleLog {
         view: &View,
     ) -> Option<Command> {
         if last_index != self.last_index || view.at().0 < last_index {
-            *self = IdleLog { last_index, since: now };
+            *self = IdleLog {
+                last_index,
+                since: now,
+            };
         }
         let age_clock = view.system().age_clock.as_ref()?;
         let is_urgent = match age_clock.running_ms_at(wall_ms) {
@@ -40,7 +43,11 @@ impl IdleLog {
             // The clock is paused after an election, and only an entry restarts it.
             None => true,
         };
-        let idle_max = if is_urgent { URGENT_ENTRY_DELAY } else { IDLE_MAX };
+        let idle_max = if is_urgent {
+            URGENT_ENTRY_DELAY
+        } else {
+            IDLE_MAX
+        };
         (now >= self.since + idle_max).then_some(Command::System(SystemCommand::Barrier))
     }
 }
@@ -57,16 +64,30 @@ mod tests {
         let view = store.view();
         let mut idle = IdleLog::default();
         (0..2 * IDLE_MAX.as_secs()).find(|second| {
-            idle.tick(Duration::from_secs(*second), second * 1000, view.at().0, &view).is_some()
+            idle.tick(
+                Duration::from_secs(*second),
+                second * 1000,
+                view.at().0,
+                &view,
+            )
+            .is_some()
         })
     }
 
     #[test]
     fn an_idle_leader_records_the_time_each_hour_and_soon_after_an_election() {
         let mut store = Store::default();
-        assert_eq!(idle_seconds(&store), None, "the cluster has no age clock yet");
+        assert_eq!(
+            idle_seconds(&store),
+            None,
+            "the cluster has no age clock yet"
+        );
         let command = Command::System(SystemCommand::Level(LEVEL_EXPIRY));
-        store.apply(&Entry { at: LogIndex(1), stamp: Stamp::default(), command });
+        store.apply(&Entry {
+            at: LogIndex(1),
+            stamp: Stamp::default(),
+            command,
+        });
         assert_eq!(idle_seconds(&store), Some(3600));
         store.skip(LogIndex(2));
         assert_eq!(idle_seconds(&store), Some(5));

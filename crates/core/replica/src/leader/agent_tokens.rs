@@ -39,7 +39,15 @@ impl ReportedTokens {
             + 2 * node.as_str().len()
             + size_of_val(fingerprints);
         let (node, round, fingerprints) = (node.folded(), self.round, fingerprints.to_vec());
-        self.reports.insert(node.clone(), TokenReport { node, round, fingerprints }, bytes);
+        self.reports.insert(
+            node.clone(),
+            TokenReport {
+                node,
+                round,
+                fingerprints,
+            },
+            bytes,
+        );
     }
 
     /// Every agent is missing from now on, until its next report.
@@ -49,26 +57,38 @@ impl ReportedTokens {
 
     /// As many as fit in a message.
     pub fn fingerprints(&self) -> Vec<u64> {
-        let all = self.reports.values().flat_map(|report| &report.fingerprints).copied();
+        let all = self
+            .reports
+            .values()
+            .flat_map(|report| &report.fingerprints)
+            .copied();
         let count_max = (ANSWER_BYTES_MAX - NAMES_BYTES_MAX) / encoded_bytes(&u64::MAX);
         all.collect_set().into_iter().take(count_max).collect()
     }
 
     /// An agent that has left uses no new tokens, so any report of it will do.
     pub fn reports(&self, agents: Vec<KnownAgent>) -> TokenReports {
-        let rounds =
-            SortedMap::from_iter(self.reports.values().map(|report| (&report.node, report.round)));
+        let rounds = SortedMap::from_iter(
+            self.reports
+                .values()
+                .map(|report| (&report.node, report.round)),
+        );
         let missing =
-            agents.into_iter().filter_map(|agent| match rounds.get(&agent.name.folded()) {
-                Some(round) if *round == self.round || agent.has_left => None,
-                earlier => Some((agent.name, earlier.is_some())),
-            });
+            agents
+                .into_iter()
+                .filter_map(|agent| match rounds.get(&agent.name.folded()) {
+                    Some(round) if *round == self.round || agent.has_left => None,
+                    earlier => Some((agent.name, earlier.is_some())),
+                });
         let mut bytes = 0;
         let missing = missing.take_while(|agent| {
             bytes += encoded_bytes(agent);
             bytes < NAMES_BYTES_MAX
         });
-        TokenReports { missing: missing.collect(), tokens: self.fingerprints() }
+        TokenReports {
+            missing: missing.collect(),
+            tokens: self.fingerprints(),
+        }
     }
 }
 
@@ -80,13 +100,21 @@ mod tests {
     fn an_agent_is_missing_until_it_answers_and_its_last_report_counts() {
         let reports = |leader: &ReportedTokens| {
             let agents = [("Db", false), ("gone", true), ("web", false)];
-            let agents = agents.map(|(name, has_left)| KnownAgent { name: name.into(), has_left });
+            let agents = agents.map(|(name, has_left)| KnownAgent {
+                name: name.into(),
+                has_left,
+            });
             let TokenReports { tokens, missing } = leader.reports(agents.into());
-            let missing = missing.iter().map(|(node, has_report)| format!("{node}:{has_report}"));
+            let missing = missing
+                .iter()
+                .map(|(node, has_report)| format!("{node}:{has_report}"));
             (tokens, Vec::from_iter(missing).join(" "))
         };
         let mut leader = ReportedTokens::default();
-        assert_eq!(reports(&leader), (vec![], "Db:false gone:false web:false".into()));
+        assert_eq!(
+            reports(&leader),
+            (vec![], "Db:false gone:false web:false".into())
+        );
         for (node, fingerprint) in [("DB", 1), ("gone", 2), ("web", 3)] {
             leader.keep(&node.into(), &[fingerprint]);
         }

@@ -65,8 +65,15 @@ mod tests {
     use crate::leader::proposals::ENTRY_BYTES_MAX;
 
     fn update(node: &str, error: f64) -> CoordinateRow {
-        let coordinate = Coordinate { error, ..Coordinate::default() };
-        CoordinateRow { node: node.into(), segment: String::new(), coordinate }
+        let coordinate = Coordinate {
+            error,
+            ..Coordinate::default()
+        };
+        CoordinateRow {
+            node: node.into(),
+            segment: String::new(),
+            coordinate,
+        }
     }
 
     fn sizes(entries: &[Vec<CoordinateRow>]) -> Vec<usize> {
@@ -85,7 +92,10 @@ mod tests {
         let expected = vec![update("A", 0.5), update("b", 1.0)];
         assert_eq!(written, [expected]);
         coordinates.put(&update("a", 2.0));
-        assert!(coordinates.tick(now + PERIOD / 2).is_empty(), "within the same second");
+        assert!(
+            coordinates.tick(now + PERIOD / 2).is_empty(),
+            "within the same second"
+        );
         assert_eq!(sizes(&coordinates.tick(now + PERIOD)), [1]);
         assert!(coordinates.tick(now + PERIOD * 2).is_empty());
     }

@@ -75,7 +75,10 @@ pub(crate) struct DeletedKeys {
 
 impl DeletedKeys {
     pub fn tick(&mut self, space: DiskSpace, view: &View) -> Option<Command> {
-        let after = self.seen.replace(view.index()).filter(|_| space == DiskSpace::Low)?;
+        let after = self
+            .seen
+            .replace(view.index())
+            .filter(|_| space == DiskSpace::Low)?;
         (view.kv().newest_index() > after)
             .then_some(Command::History(HistoryCommand::PurgeDeleted { after }))
     }
@@ -91,7 +94,10 @@ fn frees_space(command: &Command) -> bool {
         Command::Acl(command) => matches!(command, AclCommand::Delete(..)),
         Command::Backup(command) => matches!(command, BackupCommand::Cancel { .. }),
         Command::History(command) => {
-            matches!(command, HistoryCommand::Purge(_) | HistoryCommand::Limit(..))
+            matches!(
+                command,
+                HistoryCommand::Purge(_) | HistoryCommand::Limit(..)
+            )
         }
         Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
         Command::Prepared(command) => matches!(command, PreparedCommand::Delete(_)),
@@ -102,7 +108,10 @@ fn frees_space(command: &Command) -> bool {
                 .iter()
                 .any(|it| matches!(it, RowChange::Put(..) | RowChange::Merge(..))),
             // A primary with a full disk must be able to hand over, and to revoke.
-            command => matches!(command, CopyCommand::Arrange(_) | CopyCommand::DeleteIntention(_)),
+            command => matches!(
+                command,
+                CopyCommand::Arrange(_) | CopyCommand::DeleteIntention(_)
+            ),
         },
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,
     }

@@ -24,7 +24,9 @@ pub(crate) fn answer(
     if is_forced && running.contains(&raft_id) {
         return Some(Outcome::Flag(false));
     }
-    works_without(members, running, raft_id).err().map(Outcome::Refused)
+    works_without(members, running, raft_id)
+        .err()
+        .map(Outcome::Refused)
 }
 
 /// Checks that a majority of the other voters runs.
@@ -37,13 +39,18 @@ pub(crate) fn works_without(
     raft_id: u64,
 ) -> Result<(), Refusal> {
     let others = members.voters.iter().filter(|id| **id != raft_id);
-    let (voters, running) =
-        (others.clone().count(), others.filter(|id| running.contains(id)).count());
+    let (voters, running) = (
+        others.clone().count(),
+        others.filter(|id| running.contains(id)).count(),
+    );
     if running > voters / 2 {
         return Ok(());
     }
     let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
-    Err(Refusal::TooFewServers { running: count(running), voters: count(voters) })
+    Err(Refusal::TooFewServers {
+        running: count(running),
+        voters: count(voters),
+    })
 }
 
 #[cfg(test)]
@@ -61,7 +68,12 @@ mod tests {
             (&[1, 2, 3], &[1, 2], removed, refused(1, 2)),
             (&[1, 2, 3], &[1, 3], removed, None),
             (&[1, 2, 3], &[1, 3], LeaveReason::Gone, None),
-            (&[1, 2, 3], &[1, 2, 3], LeaveReason::Gone, Some(Outcome::Flag(false))),
+            (
+                &[1, 2, 3],
+                &[1, 2, 3],
+                LeaveReason::Gone,
+                Some(Outcome::Flag(false)),
+            ),
             (&[1, 2, 3, 4, 5], &[1, 2, 3, 4], removed, None),
             (&[1, 2, 3, 4, 5], &[1, 2, 3], removed, refused(2, 4)),
             // The leader does not know yet which ones run.

@@ -98,14 +98,19 @@ impl Leader {
             && let Some((id, root)) = config.first.clone()
         {
             commands.push(Command::System(SystemCommand::ClusterId(id)));
-            commands.push(Command::Connect(ConnectCommand::InitialRoot(Box::new(root))));
+            commands.push(Command::Connect(ConnectCommand::InitialRoot(Box::new(
+                root,
+            ))));
         }
         self.propose_own(context, commands);
     }
 
     /// Whether the cluster serves, given its mode and the members of the pool.
     pub fn duty(&self) -> Duty {
-        Duty { mode: self.state.mode, rivals: self.pool.rivals() }
+        Duty {
+            mode: self.state.mode,
+            rivals: self.pool.rivals(),
+        }
     }
 
     /// Updates the registration of this server in the catalog.
@@ -212,9 +217,22 @@ impl Leader {
         &'a mut self,
         context: LeaderContext<'a>,
     ) -> (&'a mut Writes, WriteContext<'a>) {
-        let LeaderContext { now, consensus, apply } = context;
+        let LeaderContext {
+            now,
+            consensus,
+            apply,
+        } = context;
         let (leader_state, rivals) = (&mut self.state, self.pool.rivals());
-        (&mut self.writes, WriteContext { now, consensus, apply, leader_state, rivals })
+        (
+            &mut self.writes,
+            WriteContext {
+                now,
+                consensus,
+                apply,
+                leader_state,
+                rivals,
+            },
+        )
     }
 }
 
@@ -252,7 +270,10 @@ impl LeaderState {
 
     /// Resets everything for a new leader: every session gets its full time to live.
     pub fn reset(&mut self, now: Duration, view: &View) {
-        *self = LeaderState { traffic: traffic::Traffic::new(now), ..LeaderState::default() };
+        *self = LeaderState {
+            traffic: traffic::Traffic::new(now),
+            ..LeaderState::default()
+        };
         self.mode = view.mode();
         for row in view.sessions().iter() {
             self.sessions.arm(now, row.id, row.ttl_ms);
@@ -262,7 +283,9 @@ impl LeaderState {
     /// Updates the deadlines after sessions were created or ended.
     pub fn apply_events(&mut self, now: Duration, view: &View, events: &[Event]) {
         for event in events {
-            let Event::Session { id, removed, .. } = event else { continue };
+            let Event::Session { id, removed, .. } = event else {
+                continue;
+            };
             if *removed {
                 self.sessions.disarm(*id);
             } else if let Some(row) = view.sessions().get(*id) {

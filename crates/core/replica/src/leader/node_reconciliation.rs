@@ -72,7 +72,11 @@ impl PoolMember {
 
     /// False if it says that it belongs to a cluster other than this one.
     pub(crate) fn may_be_of(&self, cluster: uuid::Uuid) -> bool {
-        cluster.is_nil() || self.cluster.cluster().is_none_or(|known| known.id == cluster)
+        cluster.is_nil()
+            || self
+                .cluster
+                .cluster()
+                .is_none_or(|known| known.id == cluster)
     }
 }
 
@@ -130,7 +134,12 @@ impl PoolNodes {
         let earlier = std::mem::replace(&mut self.members, members);
         if is_leader {
             let is_new = |(name, member): &(_, _)| earlier.get(*name) != Some(*member);
-            self.queue.extend(self.members.iter().filter(is_new).map(|(name, _)| name.clone()));
+            self.queue.extend(
+                self.members
+                    .iter()
+                    .filter(is_new)
+                    .map(|(name, _)| name.clone()),
+            );
             let is_gone = |name: &NodeName| !self.members.contains_key(name);
             self.queue.extend(earlier.into_keys().filter(is_gone));
         }
@@ -151,7 +160,9 @@ impl PoolNodes {
 
     /// The disk of a server, as it says in its tags.
     pub fn disk(&self, server: &ServerRow) -> DiskHealth {
-        let Some(member) = self.members.get(&server.name.folded()) else { return DiskHealth::Good };
+        let Some(member) = self.members.get(&server.name.folded()) else {
+            return DiskHealth::Good;
+        };
         // Formatting the id allocates, so the ids are compared only if the result depends on it.
         if member.disk != DiskHealth::Good && member.node_id == server.node_id.to_string() {
             return member.disk;
@@ -161,11 +172,12 @@ impl PoolNodes {
 
     /// True if a server answers gossip, and does not say that it has no data.
     pub fn is_alive_with_data(&self, view: &View, server: &ServerRow) -> bool {
-        self.member(view, &server.name.folded()).is_some_and(|member| {
-            member.node_id == server.node_id.to_string()
-                && member.status == PoolStatus::Alive
-                && member.cluster != ClusterTag::Empty
-        })
+        self.member(view, &server.name.folded())
+            .is_some_and(|member| {
+                member.node_id == server.node_id.to_string()
+                    && member.status == PoolStatus::Alive
+                    && member.cluster != ClusterTag::Empty
+            })
     }
 
     /// All agents in the pool, including other clusters' agents.
@@ -189,14 +201,20 @@ impl PoolNodes {
 
     /// What Consul's living servers in the pool can do.
     pub fn rivals(&self) -> Rivals {
-        let living = self.standby_causes.iter().filter(|member| member.status == PoolStatus::Alive);
+        let living = self
+            .standby_causes
+            .iter()
+            .filter(|member| member.status == PoolStatus::Alive);
         Rivals::among(living.map(|member| member.program))
     }
 
     /// Tribune's agents in the pool, plus any that are only in the catalog: a server that has just
     /// started does not know the whole pool.
     pub fn agents(&self, view: &View) -> Vec<KnownAgent> {
-        let in_pool = self.members.keys().filter_map(|name| self.member(view, name));
+        let in_pool = self
+            .members
+            .keys()
+            .filter_map(|name| self.member(view, name));
         let in_pool = in_pool.filter(|member| member.program == Program::Tribune);
         let in_pool = in_pool.map(|member| KnownAgent {
             name: member.name.clone(),
@@ -205,9 +223,16 @@ impl PoolNodes {
         let is_other = |name: &&NodeName| {
             self.member(view, &name.folded()).is_none() && health(view, name).is_some()
         };
-        let others = view.catalog().all_nodes().map(|node| &node.node).filter(is_other);
+        let others = view
+            .catalog()
+            .all_nodes()
+            .map(|node| &node.node)
+            .filter(is_other);
         in_pool
-            .chain(others.map(|name| KnownAgent { name: name.clone(), has_left: false }))
+            .chain(others.map(|name| KnownAgent {
+                name: name.clone(),
+                has_left: false,
+            }))
             .collect()
     }
 
@@ -225,14 +250,22 @@ impl PoolNodes {
     /// An agent that is about to stop may register its node again after it has left.
     pub fn apply_events(&mut self, view: &View, events: &[Event]) {
         for event in events {
-            let Event::Node { node, removed: false } = event else { continue };
+            let Event::Node {
+                node,
+                removed: false,
+            } = event
+            else {
+                continue;
+            };
             let name = node.folded();
             let member = self.member(view, &name);
             let Some(member) = member.filter(|member| !update(view, member, "").is_empty()) else {
                 continue;
             };
-            let has_other_id =
-                view.catalog().node(&member.name).is_some_and(|node| !may_be_node_of(node, member));
+            let has_other_id = view
+                .catalog()
+                .node(&member.name)
+                .is_some_and(|node| !may_be_node_of(node, member));
             if member.status == PoolStatus::Left || (member.is_server && has_other_id) {
                 self.returning.entry(name).or_default();
             } else {
@@ -254,13 +287,16 @@ impl PoolNodes {
         }
         if now >= self.compare_at {
             self.compare_at = now + COMPARE_INTERVAL;
-            self.queue.extend(view.catalog().all_nodes().map(|node| node.node.folded()));
+            self.queue
+                .extend(view.catalog().all_nodes().map(|node| node.node.folded()));
             self.queue.extend(self.members.keys().cloned());
         }
         for at in self.returning.values_mut() {
             at.get_or_insert(now + RETURN_TIME);
         }
-        let due = self.returning.remove_if(|_, at| at.is_some_and(|at| at <= now));
+        let due = self
+            .returning
+            .remove_if(|_, at| at.is_some_and(|at| at <= now));
         self.queue.extend(due.map(|(name, _)| name));
         let mut commands = Vec::new();
         if !self.has_datacenter {
@@ -268,7 +304,9 @@ impl PoolNodes {
             self.has_datacenter = commands.is_empty();
         }
         for _ in commands.len()..NODES_PER_TICK_MAX {
-            let Some(name) = self.queue.pop_first() else { break };
+            let Some(name) = self.queue.pop_first() else {
+                break;
+            };
             match self.member(view, &name) {
                 // It leaves the pool before it stops.
                 Some(member)
@@ -289,10 +327,17 @@ impl PoolNodes {
 /// The nodes that lose nothing by a comparison which comes too early, in lower case. A failure ends
 /// the sessions of a node, and a node that has failed already would be removed.
 fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
-    let with_sessions = view.sessions().iter().map(|session| session.node.folded()).collect_set();
+    let with_sessions = view
+        .sessions()
+        .iter()
+        .map(|session| session.node.folded())
+        .collect_set();
     let names = view.catalog().all_nodes().map(|node| &node.node);
     let alive = names.filter(|name| health(view, name) == Some(&CheckStatus::Passing));
-    alive.map(NodeName::folded).filter(|name| !with_sessions.contains(name)).collect()
+    alive
+        .map(NodeName::folded)
+        .filter(|name| !with_sessions.contains(name))
+        .collect()
 }
 
 /// The commands for nodes that name another datacenter than that of the leader. The name of a
@@ -301,11 +346,23 @@ fn rename(view: &View, datacenter: &str) -> Vec<CatalogCommand> {
     let is_other = |node: &&Arc<NodeRow>| {
         !node.datacenter.is_empty() && !datacenter.is_empty() && node.datacenter != datacenter
     };
-    let renamed = view.catalog().all_nodes().filter(is_other).take(NODES_PER_TICK_MAX);
+    let renamed = view
+        .catalog()
+        .all_nodes()
+        .filter(is_other)
+        .take(NODES_PER_TICK_MAX);
     let renamed = renamed.map(|node| {
-        let node = NodeRow { datacenter: datacenter.to_owned(), ..NodeRow::clone(node) };
+        let node = NodeRow {
+            datacenter: datacenter.to_owned(),
+            ..NodeRow::clone(node)
+        };
         let (service, checks) = (None, Vec::new());
-        let register = Register { node, skip_node_update: false, service, checks };
+        let register = Register {
+            node,
+            skip_node_update: false,
+            service,
+            checks,
+        };
         CatalogCommand::Register(Box::new(register))
     });
     renamed.collect()
@@ -316,7 +373,11 @@ fn update(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogComm
     let node = view.catalog().node(&member.name);
     let is_same = |node: &NodeRow| may_be_node_of(node, member);
     // A restored catalog has Consul's servers, with the service by which clients find servers.
-    let status = if member.program.is_consul_server() { PoolStatus::Left } else { member.status };
+    let status = if member.program.is_consul_server() {
+        PoolStatus::Left
+    } else {
+        member.status
+    };
     match (status, node) {
         (PoolStatus::Alive, Some(node)) if is_same(node) => {
             set_health(view, node, true, member.certificate_end.as_deref())
@@ -358,7 +419,9 @@ fn may_be_node_of(node: &NodeRow, member: &PoolMember) -> bool {
 /// gossip is still a member of the cluster.
 fn remove(view: &View, name: &NodeName) -> Vec<CatalogCommand> {
     let is_server = view.servers().any(|row| row.name.folded() == *name);
-    let Some(node) = view.catalog().node(name).filter(|_| !is_server) else { return Vec::new() };
+    let Some(node) = view.catalog().node(name).filter(|_| !is_server) else {
+        return Vec::new();
+    };
     match health(view, name) {
         None => Vec::new(),
         Some(CheckStatus::Critical) => vec![deregister(name)],
@@ -367,7 +430,9 @@ fn remove(view: &View, name: &NodeName) -> Vec<CatalogCommand> {
 }
 
 fn health<'a>(view: &'a View, node: &NodeName) -> Option<&'a CheckStatus> {
-    view.catalog().check(node, &SERF_HEALTH.into()).map(|check| &check.status)
+    view.catalog()
+        .check(node, &SERF_HEALTH.into())
+        .map(|check| &check.status)
 }
 
 fn set_health(
@@ -376,12 +441,26 @@ fn set_health(
     is_alive: bool,
     certificate_end: Option<&str>,
 ) -> Vec<CatalogCommand> {
-    let wanted = if is_alive { CheckStatus::Passing } else { CheckStatus::Critical };
-    let is_current = view.catalog().check(&node.node, &SERF_HEALTH.into()).is_some_and(|check| {
-        let noted = check.output.split_once(CERTIFICATE_NOTE).map(|(_, day)| day);
-        check.status == wanted && noted == certificate_end
-    });
-    if is_current { Vec::new() } else { vec![register(node.clone(), is_alive, certificate_end)] }
+    let wanted = if is_alive {
+        CheckStatus::Passing
+    } else {
+        CheckStatus::Critical
+    };
+    let is_current = view
+        .catalog()
+        .check(&node.node, &SERF_HEALTH.into())
+        .is_some_and(|check| {
+            let noted = check
+                .output
+                .split_once(CERTIFICATE_NOTE)
+                .map(|(_, day)| day);
+            check.status == wanted && noted == certificate_end
+        });
+    if is_current {
+        Vec::new()
+    } else {
+        vec![register(node.clone(), is_alive, certificate_end)]
+    }
 }
 
 /// Only the output says it: a warning would take all services of the node out of use.
@@ -390,14 +469,26 @@ const CERTIFICATE_NOTE: &str = "; a certificate expires on ";
 /// Registers a new node, or only the check of an existing one.
 fn register(node: NodeRow, is_alive: bool, certificate_end: Option<&str>) -> CatalogCommand {
     let mut check = serf_health(node.node.clone(), is_alive);
-    check.output.extend(certificate_end.into_iter().flat_map(|day| [CERTIFICATE_NOTE, day]));
+    check.output.extend(
+        certificate_end
+            .into_iter()
+            .flat_map(|day| [CERTIFICATE_NOTE, day]),
+    );
     let checks = vec![check];
-    let register = Register { node, skip_node_update: true, service: None, checks };
+    let register = Register {
+        node,
+        skip_node_update: true,
+        service: None,
+        checks,
+    };
     CatalogCommand::Register(Box::new(register))
 }
 
 fn deregister(node: &NodeName) -> CatalogCommand {
-    CatalogCommand::Deregister(Deregister { node: node.clone(), ..Deregister::default() })
+    CatalogCommand::Deregister(Deregister {
+        node: node.clone(),
+        ..Deregister::default()
+    })
 }
 
 #[cfg(test)]
@@ -421,15 +512,27 @@ mod tests {
     impl Leader {
         fn apply(&mut self, command: Command) {
             let at = LogIndex(self.store.at().0 + 1);
-            let events = self.store.apply(&Entry { at, stamp: Stamp::default(), command }).events;
+            let events = self
+                .store
+                .apply(&Entry {
+                    at,
+                    stamp: Stamp::default(),
+                    command,
+                })
+                .events;
             self.nodes.apply_events(&self.store.view(), &events);
         }
 
         /// Registers a node without an agent, or with one that is alive.
         fn register(&mut self, name: &str, has_agent: bool) {
-            let node =
-                NodeRow { node: name.into(), address: "1.1.1.1".into(), ..NodeRow::default() };
-            let CatalogCommand::Register(mut register) = register(node, true, None) else { return };
+            let node = NodeRow {
+                node: name.into(),
+                address: "1.1.1.1".into(),
+                ..NodeRow::default()
+            };
+            let CatalogCommand::Register(mut register) = register(node, true, None) else {
+                return;
+            };
             register.checks.retain(|_| has_agent);
             self.apply(Command::Catalog(CatalogCommand::Register(register)));
         }
@@ -462,14 +565,22 @@ mod tests {
 
         /// Runs ticks until nothing is due. Returns their number.
         fn run_until_idle(&mut self) -> usize {
-            let (mut ticks, own_node) =
-                (0, NodeRow { node: "Leader".into(), ..NodeRow::default() });
+            let (mut ticks, own_node) = (
+                0,
+                NodeRow {
+                    node: "Leader".into(),
+                    ..NodeRow::default()
+                },
+            );
             while let Some(command) = self.nodes.tick(self.now, &self.store.view(), &own_node) {
                 ticks += 1;
                 assert!(ticks < 100, "the leader writes forever");
                 let index = self.store.at().0 + 1;
                 self.nodes.written(index);
-                assert_eq!(self.nodes.tick(self.now, &self.store.view(), &own_node), None);
+                assert_eq!(
+                    self.nodes.tick(self.now, &self.store.view(), &own_node),
+                    None
+                );
                 self.apply(command);
             }
             ticks
@@ -484,7 +595,9 @@ mod tests {
         fn node(&self, name: &str) -> Option<(String, Option<bool>)> {
             let (view, name) = (self.store.view(), name.into());
             let is_alive = health(&view, &name).map(|health| *health == CheckStatus::Passing);
-            view.catalog().node(&name).map(|node| (node.id.clone(), is_alive))
+            view.catalog()
+                .node(&name)
+                .map(|node| (node.id.clone(), is_alive))
         }
     }
 
@@ -523,8 +636,16 @@ mod tests {
         let mut leader = Leader::default();
         let [own_cluster, other] = [1, 2].map(uuid::Uuid::from_u128);
         leader.apply(Command::System(SystemCommand::ClusterId(own_cluster)));
-        for (id, expected) in [(other, None), (own_cluster, agent("1", true)), (other, None)] {
-            let cluster = ClusterId { id, recoveries: 0, is_temporary: false };
+        for (id, expected) in [
+            (other, None),
+            (own_cluster, agent("1", true)),
+            (other, None),
+        ] {
+            let cluster = ClusterId {
+                id,
+                recoveries: 0,
+                is_temporary: false,
+            };
             leader.set("web", "1", PoolStatus::Alive);
             let member = leader.members.get_mut(&NodeName::from("web")).unwrap();
             member.cluster = ClusterTag::Of(cluster);
@@ -559,21 +680,38 @@ mod tests {
         for number in 0..NODES_PER_TICK_MAX + 10 {
             let name = format!("n{number}").as_str().into();
             let (address, datacenter) = ("1.1.1.1".to_owned(), "dc1".to_owned());
-            let node = NodeRow { node: name, address, datacenter, ..NodeRow::default() };
-            let CatalogCommand::Register(mut register) = register(node, true, None) else { return };
+            let node = NodeRow {
+                node: name,
+                address,
+                datacenter,
+                ..NodeRow::default()
+            };
+            let CatalogCommand::Register(mut register) = register(node, true, None) else {
+                return;
+            };
             register.checks.clear();
             leader.apply(Command::Catalog(CatalogCommand::Register(register)));
         }
         leader.nodes.begin(leader.now);
-        let own_node = NodeRow { datacenter: "paris".to_owned(), ..NodeRow::default() };
+        let own_node = NodeRow {
+            datacenter: "paris".to_owned(),
+            ..NodeRow::default()
+        };
         let mut ticks = 0;
-        while let Some(command) = leader.nodes.tick(leader.now, &leader.store.view(), &own_node) {
+        while let Some(command) = leader
+            .nodes
+            .tick(leader.now, &leader.store.view(), &own_node)
+        {
             ticks += 1;
             leader.apply(command);
         }
         assert_eq!(ticks, 2);
         let view = leader.store.view();
-        assert!(view.catalog().all_nodes().all(|node| node.datacenter == "paris"));
+        assert!(
+            view.catalog()
+                .all_nodes()
+                .all(|node| node.datacenter == "paris")
+        );
     }
 
     #[test]
@@ -590,7 +728,10 @@ mod tests {
     fn the_node_of_a_server_keeps_another_id_until_the_pool_had_time_to_learn_it() {
         let mut leader = Leader::default();
         leader.set("web", "1", PoolStatus::Alive);
-        leader.members.values_mut().for_each(|member| member.is_server = true);
+        leader
+            .members
+            .values_mut()
+            .for_each(|member| member.is_server = true);
         leader.nodes.set_members(leader.members.clone(), true);
         leader.run_until_idle();
         let node = NodeRow {
@@ -620,14 +761,21 @@ mod tests {
     #[test]
     fn nodes_whose_agents_are_gone_fail_and_are_removed_a_minute_later() {
         let mut leader = Leader::default();
-        let server = ServerRow { name: "server".into(), ..ServerRow::default() };
+        let server = ServerRow {
+            name: "server".into(),
+            ..ServerRow::default()
+        };
         leader.apply(Command::System(SystemCommand::PutServer(Box::new(server))));
         leader.register("server", true);
         leader.register("gone", true);
         leader.register("external", false);
         leader.nodes.begin(leader.now);
         leader.run_until_idle();
-        assert_eq!(leader.node("gone"), agent("", true), "it may still have to find this server");
+        assert_eq!(
+            leader.node("gone"),
+            agent("", true),
+            "it may still have to find this server"
+        );
         leader.run_after(COMPARE_INTERVAL);
         assert_eq!(leader.node("gone"), agent("", false));
         leader.run_after(COMPARE_INTERVAL);
@@ -660,16 +808,26 @@ mod tests {
         leader.register("restored", true);
         leader.nodes.begin(leader.now);
         leader.run_after(RETURN_TIME);
-        assert_eq!(leader.node("restored"), agent("", true), "only the first term is in doubt");
+        assert_eq!(
+            leader.node("restored"),
+            agent("", true),
+            "only the first term is in doubt"
+        );
     }
 
     #[test]
     fn a_long_downtime_ends_no_session_and_removes_no_node_early() {
         let mut leader = Leader::default();
         leader.register("Holder", true);
-        let create = SessionCreate { node: "Holder".into(), ..SessionCreate::default() };
+        let create = SessionCreate {
+            node: "Holder".into(),
+            ..SessionCreate::default()
+        };
         leader.apply(Command::Session(SessionCommand::Create(create)));
-        let failed = NodeRow { node: "failed".into(), ..NodeRow::default() };
+        let failed = NodeRow {
+            node: "failed".into(),
+            ..NodeRow::default()
+        };
         leader.register("failed", true);
         leader.apply(Command::Catalog(register(failed, false, None)));
         leader.nodes.doubts_catalog = true;
@@ -691,6 +849,9 @@ mod tests {
         }
         leader.nodes.set_members(leader.members.clone(), true);
         assert_eq!(leader.run_until_idle(), 3);
-        assert_eq!(leader.store.view().catalog().all_nodes().count(), 3 * NODES_PER_TICK_MAX);
+        assert_eq!(
+            leader.store.view().catalog().all_nodes().count(),
+            3 * NODES_PER_TICK_MAX
+        );
     }
 }

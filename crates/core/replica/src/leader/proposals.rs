@@ -34,7 +34,10 @@ pub(crate) struct Proposals {
 impl Proposals {
     /// True if the limit allows another write of this size.
     pub fn has_room(&self, bytes: usize, priority: Priority) -> bool {
-        priority.has_room(self.in_log_bytes + self.queue_bytes + bytes, PENDING_BYTES_MAX)
+        priority.has_room(
+            self.in_log_bytes + self.queue_bytes + bytes,
+            PENDING_BYTES_MAX,
+        )
     }
 
     /// True if no write is queued.
@@ -50,7 +53,9 @@ impl Proposals {
 
     /// The size and the command of the first write in the queue.
     pub fn peek(&self) -> Option<(usize, &Command)> {
-        self.queue.front().map(|(bytes, write)| (*bytes, &write.command))
+        self.queue
+            .front()
+            .map(|(bytes, write)| (*bytes, &write.command))
     }
 
     /// Removes the first write from the queue.
@@ -87,7 +92,9 @@ impl Proposals {
     /// Those who wait for the writes in the log. They get no other answer.
     pub fn take_requesters(&mut self) -> Vec<(Requester, Option<Origin>)> {
         let waiting = self.in_log.values_mut();
-        waiting.filter_map(|write| Some((write.requester.take()?, write.origin))).collect()
+        waiting
+            .filter_map(|write| Some((write.requester.take()?, write.origin)))
+            .collect()
     }
 
     /// Removes the write at an applied index. None if the entry with this index is of another
@@ -105,7 +112,12 @@ impl Proposals {
     /// Removes and returns all writes: those in the log, and those in the queue.
     pub fn drain(&mut self) -> (Vec<LoggedWrite>, Vec<PendingWrite>) {
         (self.in_log_bytes, self.queue_bytes) = (0, 0);
-        let queued = std::mem::take(&mut self.queue).into_iter().map(|(_, write)| write);
-        (std::mem::take(&mut self.in_log).into_values().collect(), queued.collect())
+        let queued = std::mem::take(&mut self.queue)
+            .into_iter()
+            .map(|(_, write)| write);
+        (
+            std::mem::take(&mut self.in_log).into_values().collect(),
+            queued.collect(),
+        )
     }
 }

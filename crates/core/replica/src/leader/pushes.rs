@@ -85,12 +85,19 @@ impl Pushes {
         }
         let same = earlier.filter(|earlier| earlier.report.syncs == report.syncs);
         let changed_at = same.map_or(now, |earlier| earlier.changed_at);
-        let held = Held { report: Arc::new(kept), bytes, came_at: now, changed_at };
+        let held = Held {
+            report: Arc::new(kept),
+            bytes,
+            came_at: now,
+            changed_at,
+        };
         self.bytes += bytes;
         self.reports.insert(node.clone(), held);
         let is_known = view.pushes().follows(&node).eq(&prefixes(report));
-        let is_witness =
-            view.pushes().running().any(|it| is_quick(it) && it.witnesses.contains_key(&node));
+        let is_witness = view
+            .pushes()
+            .running()
+            .any(|it| is_quick(it) && it.witnesses.contains_key(&node));
         if !is_known && view.catalog().node(&node).is_some() {
             self.changed.insert(node);
         }
@@ -121,18 +128,33 @@ impl Pushes {
     /// The reports with an error, reduced to that, as far as they fit in one page.
     pub fn failures(&self, now: Duration) -> Vec<HeldReport> {
         let failed = |held: &Held| {
-            let syncs =
-                Vec::from_iter(held.report.syncs.iter().filter(|it| it.failed.is_some()).cloned());
-            let report =
-                NodeReport { node: held.report.node.clone(), syncs, listeners: Vec::new() };
-            (!report.syncs.is_empty()).then(|| HeldReport { report: report.into(), ..held.at(now) })
+            let syncs = Vec::from_iter(
+                held.report
+                    .syncs
+                    .iter()
+                    .filter(|it| it.failed.is_some())
+                    .cloned(),
+            );
+            let report = NodeReport {
+                node: held.report.node.clone(),
+                syncs,
+                listeners: Vec::new(),
+            };
+            (!report.syncs.is_empty()).then(|| HeldReport {
+                report: report.into(),
+                ..held.at(now)
+            })
         };
         let mut bytes = 0;
         let fits = |held: &HeldReport| {
             bytes += encoded_bytes(held);
             bytes <= REPORT_BYTES_MAX
         };
-        self.reports.values().filter_map(failed).take_while(fits).collect()
+        self.reports
+            .values()
+            .filter_map(failed)
+            .take_while(fits)
+            .collect()
     }
 
     /// The commands that are due.
@@ -141,12 +163,18 @@ impl Pushes {
         if is_idle && view.pushes().running().next().is_none() {
             return Vec::new();
         }
-        let old = self.reports.remove_if(|_, held| now > held.came_at + 3 * REPORT_INTERVAL);
+        let old = self
+            .reports
+            .remove_if(|_, held| now > held.came_at + 3 * REPORT_INTERVAL);
         self.bytes -= old.map(|(_, held)| held.bytes).sum::<usize>();
         let (mut commands, mut steps) = (Vec::from_iter(self.follow()), SortedMap::new());
         for rollout in view.pushes().running() {
             let step = (rollout.id, rollout.begun.len());
-            let new = StepTimes { began_at: now, reported_at: None, decided_at: None };
+            let new = StepTimes {
+                began_at: now,
+                reported_at: None,
+                decided_at: None,
+            };
             let mut times = self.steps.get(&step).copied().unwrap_or(new);
             if times.decided_at.is_none_or(|at| now >= at + REPEAT_AFTER)
                 && let Some(verdict) = self.judge(now, view, rollout, &mut times)
@@ -154,8 +182,15 @@ impl Pushes {
                 times.decided_at = Some(now);
                 let (id, prefix) = (rollout.id, rollout.prefix.clone());
                 commands.push(match verdict {
-                    Ok(()) => PushCommand::Pass { id, step: step.1 as u64 },
-                    Err(why) => PushCommand::Stop { prefix, id: Some(id), why },
+                    Ok(()) => PushCommand::Pass {
+                        id,
+                        step: step.1 as u64,
+                    },
+                    Err(why) => PushCommand::Stop {
+                        prefix,
+                        id: Some(id),
+                        why,
+                    },
                 });
             }
             steps.insert(step, times);
@@ -170,7 +205,9 @@ impl Pushes {
         while bytes < PAGE_BYTES
             && let Some(node) = self.changed.pop_first()
         {
-            let Some(held) = self.reports.get(&node) else { continue };
+            let Some(held) = self.reports.get(&node) else {
+                continue;
+            };
             bytes += held.bytes;
             nodes.push((node, prefixes(&held.report)));
         }
@@ -185,30 +222,47 @@ impl Pushes {
         rollout: &Rollout,
         times: &mut StepTimes,
     ) -> Option<Result<(), String>> {
-        if let Some(why) =
-            rollout.conflict(view.kv()).or_else(|| lost_node(rollout, view.catalog()))
+        if let Some(why) = rollout
+            .conflict(view.kv())
+            .or_else(|| lost_node(rollout, view.catalog()))
         {
             return Some(Err(why));
         }
-        let goal = rollout.written().map_or(Goal::Rollout(rollout.id), Goal::Index);
+        let goal = rollout
+            .written()
+            .map_or(Goal::Rollout(rollout.id), Goal::Index);
         let followers = rollout.followers(view.catalog(), view.pushes());
         let all = followers.iter().map(|follower| {
-            let held = self.reports.get(&follower.node.folded()).map(|held| held.at(now));
+            let held = self
+                .reports
+                .get(&follower.node.folded())
+                .map(|held| held.at(now));
             progress(follower, held.as_ref(), goal)
         });
-        let worst = all.max_by_key(|node| node.state).filter(|it| it.state > NodeState::Current);
+        let worst = all
+            .max_by_key(|node| node.state)
+            .filter(|it| it.state > NodeState::Current);
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
         let is_late = now >= times.reported_at.map_or(times.began_at, |at| at + hold) + timeout;
         match worst {
             Some(NodeProgress {
-                node, state: NodeState::Failed | NodeState::Down, error, ..
+                node,
+                state: NodeState::Failed | NodeState::Down,
+                error,
+                ..
             }) => {
                 return Some(Err(format!("{node}: {error}")));
             }
             Some(NodeProgress { node, error, .. }) if is_late => {
-                let why = if error.is_empty() { error } else { format!(": {error}") };
-                return Some(Err(format!("{node} has not applied it in {timeout:?}{why}")));
+                let why = if error.is_empty() {
+                    error
+                } else {
+                    format!(": {error}")
+                };
+                return Some(Err(format!(
+                    "{node} has not applied it in {timeout:?}{why}"
+                )));
             }
             Some(_) => return None,
             None => {}
@@ -218,16 +272,26 @@ impl Pushes {
             return None;
         }
         let lost = || lost_service(rollout, view.catalog());
-        if let Some(why) = rollout.new_critical(view.catalog(), &followers).or_else(lost) {
+        if let Some(why) = rollout
+            .new_critical(view.catalog(), &followers)
+            .or_else(lost)
+        {
             return Some(Err(why));
         }
         // Gossip needs several seconds to notice a dead node.
-        let is_heard =
-            |node: &&NodeName| self.reports.get(*node).is_some_and(|held| held.came_at >= hold_end);
+        let is_heard = |node: &&NodeName| {
+            self.reports
+                .get(*node)
+                .is_some_and(|held| held.came_at >= hold_end)
+        };
         let Some(silent) = rollout.witnesses.keys().find(|node| !is_heard(node)) else {
             return Some(Ok(()));
         };
-        let wait = timeout.max(if is_quick(rollout) { REPEAT_AFTER } else { 2 * REPORT_INTERVAL });
+        let wait = timeout.max(if is_quick(rollout) {
+            REPEAT_AFTER
+        } else {
+            2 * REPORT_INTERVAL
+        });
         (now >= hold_end + wait)
             .then(|| Err(format!("{silent}: it has not reported since the hold")))
     }
@@ -236,12 +300,19 @@ impl Pushes {
 impl Held {
     fn at(&self, now: Duration) -> HeldReport {
         let age_ms = now.saturating_sub(self.changed_at).as_millis();
-        HeldReport { report: self.report.clone(), age_ms: age_ms.try_into().unwrap_or(u64::MAX) }
+        HeldReport {
+            report: self.report.clone(),
+            age_ms: age_ms.try_into().unwrap_or(u64::MAX),
+        }
     }
 }
 
 fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
-    report.syncs.iter().map(|sync| Key::from(sync.prefix.as_str())).collect_set()
+    report
+        .syncs
+        .iter()
+        .map(|sync| Key::from(sync.prefix.as_str()))
+        .collect_set()
 }
 
 fn is_quick(rollout: &Rollout) -> bool {
@@ -258,7 +329,10 @@ mod tests {
     fn a_report_is_forgotten_after_three_intervals_without_another() {
         let view = Store::default().view();
         let mut pushes = Pushes::default();
-        let report = NodeReport { node: "web-1".into(), ..NodeReport::default() };
+        let report = NodeReport {
+            node: "web-1".into(),
+            ..NodeReport::default()
+        };
         pushes.keep(Duration::ZERO, &view, &report);
         pushes.tick(3 * REPORT_INTERVAL, &view);
         assert_eq!(pushes.reports.len(), 1);

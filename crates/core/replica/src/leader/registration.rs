@@ -24,7 +24,10 @@ pub(crate) struct OwnRegistration {
 
 impl OwnRegistration {
     pub fn new(now: Duration, registration: Option<Register>) -> OwnRegistration {
-        OwnRegistration { own: registration, checked_at: now }
+        OwnRegistration {
+            own: registration,
+            checked_at: now,
+        }
     }
 
     /// The node of this server; none in some tests.
@@ -45,11 +48,17 @@ impl OwnRegistration {
             .service
             .as_ref()
             .is_none_or(|service| catalog.service(node, &service.id).is_some());
-        let has_checks =
-            registration.checks.iter().all(|check| catalog.check(node, &check.id).is_some());
+        let has_checks = registration
+            .checks
+            .iter()
+            .all(|check| catalog.check(node, &check.id).is_some());
         let skip_node_update = catalog.node(node).is_some();
-        (!has_service || !has_checks)
-            .then(|| register(Register { skip_node_update, ..registration.clone() }))
+        (!has_service || !has_checks).then(|| {
+            register(Register {
+                skip_node_update,
+                ..registration.clone()
+            })
+        })
     }
 }
 
@@ -70,24 +79,38 @@ pub(crate) fn own_registration(view: &View, registration: &Register) -> Vec<Comm
             && row.tagged_addresses == registration.node.tagged_addresses
     });
     let service_same = registration.service.as_ref().is_none_or(|service| {
-        catalog.service(&registration.node.node, &service.id).is_some_and(|row| {
-            row.port == service.port && row.meta == service.meta && row.tags == service.tags
-        })
+        catalog
+            .service(&registration.node.node, &service.id)
+            .is_some_and(|row| {
+                row.port == service.port && row.meta == service.meta && row.tags == service.tags
+            })
     });
     let is_missing =
         |check: &&CheckRow| catalog.check(&registration.node.node, &check.id).is_none();
-    let checks: Vec<CheckRow> = registration.checks.iter().filter(is_missing).cloned().collect();
+    let checks: Vec<CheckRow> = registration
+        .checks
+        .iter()
+        .filter(is_missing)
+        .cloned()
+        .collect();
     if node_same && service_same && checks.is_empty() {
         return Vec::new();
     }
-    let registration = Register { checks, ..registration.clone() };
+    let registration = Register {
+        checks,
+        ..registration.clone()
+    };
     if node.is_some() {
         return vec![register(registration)];
     }
     let mut bare = registration.clone();
     bare.node.meta = None;
     bare.node.tagged_addresses = None;
-    let full = Register { service: None, checks: Vec::new(), ..registration };
+    let full = Register {
+        service: None,
+        checks: Vec::new(),
+        ..registration
+    };
     vec![register(bare), register(full)]
 }
 
@@ -105,9 +128,15 @@ pub(crate) fn removal(view: &View, row: &ServerRow) -> Vec<Command> {
         !node.id.is_empty() && !node.id.eq_ignore_ascii_case(&row.node_id.to_string())
     };
     let is_taken = node.filter(is_other).is_some()
-        || view.servers().any(|other| other.name == row.name && other.raft_id != row.raft_id);
+        || view
+            .servers()
+            .any(|other| other.name == row.name && other.raft_id != row.raft_id);
     if !is_taken {
-        let node = Deregister { node: row.name.clone(), service_id: None, check_id: None };
+        let node = Deregister {
+            node: row.name.clone(),
+            service_id: None,
+            check_id: None,
+        };
         commands.push(Command::Catalog(CatalogCommand::Deregister(node)));
     }
     // The last one: without the others, the next leader repeats all.
@@ -128,21 +157,38 @@ mod tests {
 
     fn apply(store: &mut Store, command: Command) {
         let at = LogIndex(store.at().0 + 1);
-        store.apply(&Entry { at, stamp: Stamp::default(), command });
+        store.apply(&Entry {
+            at,
+            stamp: Stamp::default(),
+            command,
+        });
     }
 
     #[test]
     fn a_registration_that_a_client_removed_comes_back() {
-        let node = NodeRow { node: "n".into(), address: "10.0.0.1".into(), ..NodeRow::default() };
+        let node = NodeRow {
+            node: "n".into(),
+            address: "10.0.0.1".into(),
+            ..NodeRow::default()
+        };
         let service = ServiceRow {
             node: "n".into(),
             id: "s".into(),
             service: "s".into(),
             ..Default::default()
         };
-        let check = CheckRow { node: "n".into(), id: "c".into(), ..CheckRow::default() };
+        let check = CheckRow {
+            node: "n".into(),
+            id: "c".into(),
+            ..CheckRow::default()
+        };
         let (service, checks) = (Some(service), vec![check]);
-        let own_rows = Register { node, skip_node_update: false, service, checks };
+        let own_rows = Register {
+            node,
+            skip_node_update: false,
+            service,
+            checks,
+        };
         let mut store = Store::default();
         own_registration(&store.view(), &own_rows)
             .into_iter()
@@ -150,14 +196,38 @@ mod tests {
         let mut registration = OwnRegistration::new(Duration::ZERO, Some(own_rows));
         assert_eq!(registration.tick(CHECK_INTERVAL, &store.view()), None);
         for check_id in [Some("c".into()), None] {
-            let removed = Deregister { node: "n".into(), service_id: None, check_id };
-            apply(&mut store, Command::Catalog(CatalogCommand::Deregister(removed)));
+            let removed = Deregister {
+                node: "n".into(),
+                service_id: None,
+                check_id,
+            };
+            apply(
+                &mut store,
+                Command::Catalog(CatalogCommand::Deregister(removed)),
+            );
             let now = registration.checked_at + CHECK_INTERVAL;
-            assert_eq!(registration.tick(now - Duration::from_secs(1), &store.view()), None);
-            let command = registration.tick(now, &store.view()).expect("something is missing");
+            assert_eq!(
+                registration.tick(now - Duration::from_secs(1), &store.view()),
+                None
+            );
+            let command = registration
+                .tick(now, &store.view())
+                .expect("something is missing");
             apply(&mut store, command);
-            assert!(store.view().catalog().service(&"n".into(), &"s".into()).is_some());
-            assert!(store.view().catalog().check(&"n".into(), &"c".into()).is_some());
+            assert!(
+                store
+                    .view()
+                    .catalog()
+                    .service(&"n".into(), &"s".into())
+                    .is_some()
+            );
+            assert!(
+                store
+                    .view()
+                    .catalog()
+                    .check(&"n".into(), &"c".into())
+                    .is_some()
+            );
         }
     }
 }

@@ -68,7 +68,11 @@ impl Relays {
         }
         let is_alike = |held: &&Held| held.request.work.is_write() == request.work.is_write();
         if self.0.iter().filter(is_alike).count() < REQUESTS_MAX {
-            self.0.push(Held { request: request.clone(), answer: None, until });
+            self.0.push(Held {
+                request: request.clone(),
+                answer: None,
+                until,
+            });
         }
         None
     }
@@ -82,7 +86,12 @@ mod tests {
     const NOW: Duration = Duration::ZERO;
 
     fn request(id: u128, work: NodeWork) -> RelayedRequest {
-        RelayedRequest { id: uuid::Uuid::from_u128(id), node: "N1".into(), instance: None, work }
+        RelayedRequest {
+            id: uuid::Uuid::from_u128(id),
+            node: "N1".into(),
+            instance: None,
+            work,
+        }
     }
 
     fn fetch(relays: &mut Relays, now: Duration, node: &str) -> Vec<RelayedRequest> {
@@ -95,12 +104,22 @@ mod tests {
     #[test]
     fn only_the_node_fetches_and_answers_and_only_the_caller_gets_the_answer() {
         let (mut relays, asked) = (Relays::default(), request(1, NodeWork::LoadBalancers));
-        assert_eq!([relays.ask(NOW, &asked), relays.ask(NOW, &asked)], [None, None]);
+        assert_eq!(
+            [relays.ask(NOW, &asked), relays.ask(NOW, &asked)],
+            [None, None]
+        );
         assert_eq!(fetch(&mut relays, NOW, "n2"), []);
         assert_eq!(fetch(&mut relays, NOW, "n1"), std::slice::from_ref(&asked));
-        let answer = RelayedAnswer { status: 200, body: "[]".into() };
+        let answer = RelayedAnswer {
+            status: 200,
+            body: "[]".into(),
+        };
         for (node, outcome) in [("n2", SignalOutcome::NotFound), ("n1", SignalOutcome::Done)] {
-            let sent = Relay::Answer { node: node.into(), id: asked.id, answer: answer.clone() };
+            let sent = Relay::Answer {
+                node: node.into(),
+                id: asked.id,
+                answer: answer.clone(),
+            };
             assert_eq!(relays.carry_out(NOW, &sent), outcome);
         }
         assert_eq!(fetch(&mut relays, NOW, "n1"), []);
@@ -117,7 +136,15 @@ mod tests {
         relays.ask(NOW, &request(100, NodeWork::Deregister));
         assert_eq!(fetch(&mut relays, NOW, "n1").len(), REQUESTS_MAX + 1);
         assert_eq!(fetch(&mut relays, UNASKED_TIME_MAX, "n1"), []);
-        let long = NodeWork::Maintain { enable: true, reason: "x".repeat(REQUEST_BYTES_MAX) };
-        assert_eq!(relays.ask(NOW, &request(1, long)).map(|answer| answer.status), Some(413));
+        let long = NodeWork::Maintain {
+            enable: true,
+            reason: "x".repeat(REQUEST_BYTES_MAX),
+        };
+        assert_eq!(
+            relays
+                .ask(NOW, &request(1, long))
+                .map(|answer| answer.status),
+            Some(413)
+        );
     }
 }

@@ -19,11 +19,18 @@ pub(crate) struct RestoreWatch {
 impl RestoreWatch {
     /// The command that is due now.
     pub fn tick(&mut self, now: Duration, view: &View) -> Option<Command> {
-        let progress = view.restore_progress().map(|progress| (progress.id, progress.bytes));
+        let progress = view
+            .restore_progress()
+            .map(|progress| (progress.id, progress.bytes));
         if progress != self.progress {
-            *self = RestoreWatch { progress, since: now };
+            *self = RestoreWatch {
+                progress,
+                since: now,
+            };
         }
-        let (id, _) = self.progress.take_if(|_| now >= self.since + RESTORE_PAUSE_MAX)?;
+        let (id, _) = self
+            .progress
+            .take_if(|_| now >= self.since + RESTORE_PAUSE_MAX)?;
         Some(Command::Backup(BackupCommand::Cancel { id }))
     }
 }

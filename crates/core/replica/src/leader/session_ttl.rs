@@ -60,9 +60,12 @@ impl SessionTtl {
         if risk.has_unknown_node_id {
             // This write may rename a node of any write that is not applied yet.
             self.at_risk.retain(|_, earlier| *earlier > applied);
-            self.at_risk.values_mut().for_each(|earlier| *earlier = index);
+            self.at_risk
+                .values_mut()
+                .for_each(|earlier| *earlier = index);
         }
-        self.at_risk.extend(risk.sessions.into_iter().map(|id| (id, index)));
+        self.at_risk
+            .extend(risk.sessions.into_iter().map(|id| (id, index)));
     }
 
     /// Records that the log contains a write that creates a session.
@@ -78,7 +81,9 @@ impl SessionTtl {
     /// True if a write after the applied ones creates a session. Its client may know it already,
     /// because followers with faster disks can commit that write and answer it.
     pub fn is_beginning(&self, id: SessionId, applied: u64) -> bool {
-        self.beginning.get(&id).is_some_and(|index| *index > applied)
+        self.beginning
+            .get(&id)
+            .is_some_and(|index| *index > applied)
     }
 
     /// Forgets the pending creations that have been applied.
@@ -127,13 +132,19 @@ mod tests {
         ttl.arm(Duration::from_secs(15), id(1), 10_000);
         assert!(ttl.expired(Duration::from_secs(34), 10).is_empty());
         assert_eq!(ttl.expired(Duration::from_secs(35), 10), vec![id(1)]);
-        assert!(ttl.expired(Duration::from_secs(36), 10).is_empty(), "proposed once");
+        assert!(
+            ttl.expired(Duration::from_secs(36), 10).is_empty(),
+            "proposed once"
+        );
         assert!(ttl.is_ending(id(1)));
     }
 
     #[test]
     fn a_write_with_an_unknown_node_id_prolongs_the_risks_of_unapplied_writes() {
-        let risk = |sessions, has_unknown_node_id| Risk { sessions, has_unknown_node_id };
+        let risk = |sessions, has_unknown_node_id| Risk {
+            sessions,
+            has_unknown_node_id,
+        };
         let mut ttl = SessionTtl::default();
         ttl.note_risk(risk(vec![id(1)], false), 10, 9);
         ttl.note_risk(risk(vec![id(2)], true), 11, 10);

@@ -29,7 +29,12 @@ impl Tombstones {
     /// the oldest one is.
     pub fn tick(&mut self, now: Duration, current: Index, oldest: Option<Index>) -> Option<Index> {
         let due = self.samples.back().is_none_or(|(at, _)| now >= *at + STEP);
-        if due && self.samples.back().is_none_or(|(_, index)| *index != current) {
+        if due
+            && self
+                .samples
+                .back()
+                .is_none_or(|(_, index)| *index != current)
+        {
             self.samples.push_back((now, current));
         }
         while let Some((at, index)) = self.samples.front()
@@ -38,7 +43,9 @@ impl Tombstones {
             self.due = *index;
             self.samples.pop_front();
         }
-        oldest.filter(|oldest| *oldest <= self.due).map(|_| self.due)
+        oldest
+            .filter(|oldest| *oldest <= self.due)
+            .map(|_| self.due)
     }
 }
 

@@ -82,7 +82,10 @@ pub(crate) struct Writes {
 }
 
 /// A write of a client that was in the log when this server lost its leadership.
-#[expect(clippy::large_enum_variant, reason = "nearly all are of the large variant")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all are of the large variant"
+)]
 pub(crate) enum LostWrite {
     /// It can be sent to the next leader.
     Repeatable(RequestId, Origin, Command, Write),
@@ -155,8 +158,10 @@ impl Writes {
             return self.admit_and_append(context, write);
         }
         let bytes = encoded_bytes(&write.command);
-        if !self.proposals.has_room(bytes, Priority::of_write(&write.command, write.options.source))
-        {
+        if !self.proposals.has_room(
+            bytes,
+            Priority::of_write(&write.command, write.options.source),
+        ) {
             return Err(ClusterError::Overloaded);
         }
         self.proposals.queue(write, bytes);
@@ -180,19 +185,45 @@ impl Writes {
     /// Proposes a command of the leader itself, to which no limits apply.
     pub fn propose_own(&mut self, context: &mut WriteContext<'_>, command: Command) {
         let (requester, options, origin, deadline) = (None, Write::of_server(), None, None);
-        let write = PendingWrite { requester, command, options, origin, deadline };
+        let write = PendingWrite {
+            requester,
+            command,
+            options,
+            origin,
+            deadline,
+        };
         if let AdmissionResult::Entry(stamp, command) = self.admit(context, write) {
-            let _ =
-                self.append(context, encode_entry(&stamp, &command), None, None, Caller::Server);
+            let _ = self.append(
+                context,
+                encode_entry(&stamp, &command),
+                None,
+                None,
+                Caller::Server,
+            );
             note_effects(context, &command);
         }
     }
 
     fn admit(&mut self, context: &WriteContext<'_>, write: PendingWrite) -> AdmissionResult {
-        let WriteContext { now, apply, leader_state, consensus, rivals } = context;
+        let WriteContext {
+            now,
+            apply,
+            leader_state,
+            consensus,
+            rivals,
+        } = context;
         let members = consensus.members();
-        let duty = Duty { mode: leader_state.mode, rivals: *rivals };
-        let context = AdmissionContext { now: *now, leader_state, duty, apply, members };
+        let duty = Duty {
+            mode: leader_state.mode,
+            rivals: *rivals,
+        };
+        let context = AdmissionContext {
+            now: *now,
+            leader_state,
+            duty,
+            apply,
+            members,
+        };
         self.admission.admit(&context, write)
     }
 
@@ -210,7 +241,10 @@ impl Writes {
                 let entry = encode_entry(&stamp, &command);
                 let bytes = entry.len();
                 if bytes > ENTRY_BYTES_MAX {
-                    return Err(ClusterError::TooLarge { have: bytes, limit: ENTRY_BYTES_MAX });
+                    return Err(ClusterError::TooLarge {
+                        have: bytes,
+                        limit: ENTRY_BYTES_MAX,
+                    });
                 }
                 let priority = Priority::of_write(&command, stamp.source);
                 if !self.proposals.has_room(bytes, priority) {
@@ -233,7 +267,10 @@ impl Writes {
     ) -> Result<(), ClusterError> {
         if self.has_clock_jumped_ahead {
             // The time across an empty entry does not count towards any age.
-            context.consensus.propose(Vec::new()).ok_or(ClusterError::NoLeader)?;
+            context
+                .consensus
+                .propose(Vec::new())
+                .ok_or(ClusterError::NoLeader)?;
             self.has_clock_jumped_ahead = false;
         }
         let bytes = entry.len();
@@ -241,7 +278,16 @@ impl Writes {
         let (index, term) = position.ok_or(ClusterError::NoLeader)?;
         // Only a write with an origin can be repeated after a loss of leadership.
         let data = origin.and_then(|_| Some((context.consensus.last_entry()?, caller)));
-        self.proposals.insert(index, LoggedWrite { term, requester, origin, bytes, data });
+        self.proposals.insert(
+            index,
+            LoggedWrite {
+                term,
+                requester,
+                origin,
+                bytes,
+                data,
+            },
+        );
         Ok(())
     }
 
@@ -271,7 +317,11 @@ impl Writes {
         if let (Requester::Server(_), Some(origin)) = (requester, &origin) {
             self.of_servers.remove(&(origin.process, origin.sequence));
         }
-        self.answers.push_back(WriteAnswer { requester, origin, result });
+        self.answers.push_back(WriteAnswer {
+            requester,
+            origin,
+            result,
+        });
     }
 
     /// Sets the free space, and refuses the queued writes that it does not allow. If another server
@@ -298,9 +348,13 @@ impl Writes {
     /// Refuses the queued writes whose requesters have given up.
     pub fn refuse_late(&mut self, now: Duration) {
         let is_late = |write: &PendingWrite| write.deadline.is_some_and(|deadline| deadline <= now);
-        self.refuse_queued(
-            |write| if is_late(write) { Err(ClusterError::Overloaded) } else { Ok(()) },
-        );
+        self.refuse_queued(|write| {
+            if is_late(write) {
+                Err(ClusterError::Overloaded)
+            } else {
+                Ok(())
+            }
+        });
     }
 
     fn refuse_queued(&mut self, may: impl FnMut(&PendingWrite) -> Result<(), ClusterError>) {
@@ -318,9 +372,12 @@ impl Writes {
         self.of_servers.clear();
         let (logged, queued) = self.proposals.drain();
         let logged = logged.into_iter().filter_map(|write| {
-            let Some(Requester::Client(request)) = write.requester else { return None };
-            let entry =
-                write.data.and_then(|(data, caller)| Some((decode_entry(&data).ok()?, caller)));
+            let Some(Requester::Client(request)) = write.requester else {
+                return None;
+            };
+            let entry = write
+                .data
+                .and_then(|(data, caller)| Some((decode_entry(&data).ok()?, caller)));
             Some(match write.origin.zip(entry) {
                 Some((origin, ((stamp, command), caller))) => {
                     LostWrite::Repeatable(request, origin, command, Write::of_stamp(stamp, caller))
@@ -329,7 +386,9 @@ impl Writes {
             })
         });
         let queued = queued.into_iter().filter_map(|write| {
-            let Some(Requester::Client(request)) = write.requester else { return None };
+            let Some(Requester::Client(request)) = write.requester else {
+                return None;
+            };
             Some(match write.origin {
                 Some(origin) => {
                     LostWrite::Repeatable(request, origin, write.command, write.options)
@@ -358,7 +417,11 @@ pub(crate) struct LoggedWrite {
 /// delay of a lock although the session of its holder goes on.
 fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
     let consensus = &context.consensus;
-    let LeaderState { registered_through, restored_through, .. } = *context.leader_state;
+    let LeaderState {
+        registered_through,
+        restored_through,
+        ..
+    } = *context.leader_state;
     if consensus.is_handing_over() || context.apply.at() < registered_through.max(restored_through)
     {
         return false;
@@ -380,7 +443,10 @@ fn note_effects(context: &mut WriteContext<'_>, command: &Command) {
         }
         Command::Session(SessionCommand::Create(create)) => {
             let index = context.consensus.last_index();
-            context.leader_state.sessions.note_beginning(create.id, index);
+            context
+                .leader_state
+                .sessions
+                .note_beginning(create.id, index);
         }
         Command::Session(SessionCommand::Destroy(id)) if sessions.get(*id).is_some() => {
             context.leader_state.sessions.note_ending(*id);
@@ -391,7 +457,10 @@ fn note_effects(context: &mut WriteContext<'_>, command: &Command) {
         _ => {
             let risk = at_risk(context.apply.view(), command);
             let index = context.consensus.last_index();
-            context.leader_state.sessions.note_risk(risk, index, context.apply.at());
+            context
+                .leader_state
+                .sessions
+                .note_risk(risk, index, context.apply.at());
         }
     }
 }
@@ -410,12 +479,27 @@ mod tests {
 
     #[test]
     fn a_write_of_an_earlier_leader_is_answered_although_the_disk_is_full() {
-        let origin = Some(Origin { process: 1, sequence: 1, answered: 0 });
-        let set = KvSet { key: "a".into(), value: b"1".to_vec().into(), flags: 0 };
+        let origin = Some(Origin {
+            process: 1,
+            sequence: 1,
+            answered: 0,
+        });
+        let set = KvSet {
+            key: "a".into(),
+            value: b"1".to_vec().into(),
+            flags: 0,
+        };
         let command = Command::Kv(KvCommand::Set(set));
         let mut store = Store::default();
-        let stamp = Stamp { origin, ..Stamp::default() };
-        store.apply(&Entry { at: LogIndex(1), stamp, command: command.clone() });
+        let stamp = Stamp {
+            origin,
+            ..Stamp::default()
+        };
+        store.apply(&Entry {
+            at: LogIndex(1),
+            stamp,
+            command: command.clone(),
+        });
         let consensus = Consensus::new(ConsensusStart {
             id: 1,
             members: Members::of_voters(&[1]),
@@ -432,8 +516,11 @@ mod tests {
             leader_state: &mut LeaderState::default(),
             rivals: Rivals::None,
         };
-        let mut writes =
-            Writes::new(Admission::new(ChaCha12Rng::seed_from_u64(1), 0, Default::default()));
+        let mut writes = Writes::new(Admission::new(
+            ChaCha12Rng::seed_from_u64(1),
+            0,
+            Default::default(),
+        ));
         writes.set_disk_space(DiskSpace::Low, Duration::ZERO, Duration::ZERO);
         for (origin, is_done) in [(origin, true), (None, false)] {
             let (requester, options) = (Some(Requester::Server(2)), Write::default());
@@ -447,23 +534,40 @@ mod tests {
                     deadline: None,
                 },
             );
-            assert_eq!(writes.next_answer().map(|answer| answer.result.is_ok()), Some(is_done));
+            assert_eq!(
+                writes.next_answer().map(|answer| answer.result.is_ok()),
+                Some(is_done)
+            );
         }
     }
 
     #[test]
     fn a_queued_write_is_refused_once_its_requester_has_given_up() {
-        let mut writes =
-            Writes::new(Admission::new(ChaCha12Rng::seed_from_u64(1), 0, Default::default()));
+        let mut writes = Writes::new(Admission::new(
+            ChaCha12Rng::seed_from_u64(1),
+            0,
+            Default::default(),
+        ));
         let command = Command::Kv(KvCommand::Delete("a".into()));
         for number in 1..=3 {
             let requester = Some(Requester::Server(number));
-            let origin = Some(Origin { process: number, sequence: 1, answered: 0 });
+            let origin = Some(Origin {
+                process: number,
+                sequence: 1,
+                answered: 0,
+            });
             let deadline = (number < 3).then(|| Duration::from_secs(number));
             let (command, options) = (command.clone(), Write::default());
-            writes
-                .proposals
-                .queue(PendingWrite { requester, command, options, origin, deadline }, 1 << 10);
+            writes.proposals.queue(
+                PendingWrite {
+                    requester,
+                    command,
+                    options,
+                    origin,
+                    deadline,
+                },
+                1 << 10,
+            );
         }
         writes.refuse_late(Duration::from_secs(1));
         let refused: Vec<WriteAnswer> = std::iter::from_fn(|| writes.next_answer()).collect();

@@ -40,9 +40,20 @@ impl MetServers {
     pub fn meet(&mut self, hello: &Hello, now: Duration) {
         let id = hello.server.raft_id;
         let ignored_at = self.by_id.get(&id).and_then(|met| met.ignored_at);
-        self.by_id.insert(id, MetServer { hello: hello.clone(), at: now, ignored_at });
+        self.by_id.insert(
+            id,
+            MetServer {
+                hello: hello.clone(),
+                at: now,
+                ignored_at,
+            },
+        );
         if self.by_id.len() > MET_MAX {
-            let first = self.by_id.iter().min_by_key(|(_, met)| met.at).map(|(id, _)| *id);
+            let first = self
+                .by_id
+                .iter()
+                .min_by_key(|(_, met)| met.at)
+                .map(|(id, _)| *id);
             first.and_then(|id| self.by_id.remove(&id));
         }
     }
@@ -50,7 +61,9 @@ impl MetServers {
     /// True if a server with this name has ever introduced itself.
     pub fn has_met(&self, name: &NodeName) -> bool {
         let name = name.folded();
-        self.by_id.values().any(|met| met.hello.server.name.folded() == name)
+        self.by_id
+            .values()
+            .any(|met| met.hello.server.name.folded() == name)
     }
 
     /// The highest level that a server supports, by its last introduction.

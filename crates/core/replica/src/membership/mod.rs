@@ -70,7 +70,10 @@ struct Introduction {
 
 impl Membership {
     pub fn new(own_hello: Option<Hello>) -> Membership {
-        Membership { own: own_hello, ..Membership::default() }
+        Membership {
+            own: own_hello,
+            ..Membership::default()
+        }
     }
 
     /// To be called for each message of another server. False if it must be ignored. With fixed
@@ -82,7 +85,10 @@ impl Membership {
     /// True if the last introduction of a server says that it is not of this cluster.
     pub fn is_foreign(&self, id: u64, view: &View, members: &Members) -> bool {
         // A leader may have added this server before it knew that it belongs to another cluster.
-        let own_cluster = self.own.as_ref().map_or(Uuid::nil(), |hello| hello.cluster_id);
+        let own_cluster = self
+            .own
+            .as_ref()
+            .map_or(Uuid::nil(), |hello| hello.cluster_id);
         let theirs = self.known_cluster(id).unwrap_or(own_cluster);
         (!own_cluster.is_nil() && own_cluster != theirs) || self.is_outsider(id, view, members)
     }
@@ -102,7 +108,10 @@ impl Membership {
     fn is_outsider(&self, id: u64, view: &View, members: &Members) -> bool {
         !members.contains(id)
             && !view.system().cluster_id.is_nil()
-            && self.met.named_cluster(id).is_some_and(|cluster| cluster.is_nil())
+            && self
+                .met
+                .named_cluster(id)
+                .is_some_and(|cluster| cluster.is_nil())
     }
 
     /// A server that has formed a cluster of the size that this one expects, and has its leader.
@@ -115,7 +124,9 @@ impl Membership {
     }
 
     fn known_cluster(&self, id: u64) -> Option<Uuid> {
-        self.met.named_cluster(id).filter(|cluster| !cluster.is_nil())
+        self.met
+            .named_cluster(id)
+            .filter(|cluster| !cluster.is_nil())
     }
 
     /// The cluster that this server names while its state has no id: that of its leader, or else
@@ -123,20 +134,29 @@ impl Membership {
     /// hearing the next leader. So without a leader that it hears, it names only what that leader
     /// or the voters confirm. Unlike a learner, they cannot have joined another cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
-        let named = self.own.as_ref().map(|hello| hello.cluster_id).filter(|id| !id.is_nil());
+        let named = self
+            .own
+            .as_ref()
+            .map(|hello| hello.cluster_id)
+            .filter(|id| !id.is_nil());
         let named = self.known_cluster(leader).or(named)?;
         if self.is_alive(leader, now) {
             return Some(named);
         }
-        self.met.cluster_named_by(members.voters.iter().copied().chain([leader]), now)
+        self.met
+            .cluster_named_by(members.voters.iter().copied().chain([leader]), now)
     }
 
     /// True if a member runs alongside a new server that shares its name, address or id. Otherwise
     /// the new one may be the member itself, which has just returned without its data.
     pub fn runs_beside(&self, member: u64, new: u64) -> bool {
-        let since = self.others.get(&new).map_or(Duration::ZERO, |other| other.since);
+        let since = self
+            .others
+            .get(&new)
+            .map_or(Duration::ZERO, |other| other.since);
         // This server itself is not heard.
-        self.heard_at(member).is_none_or(|at| at >= since + BOTH_RUN_AFTER)
+        self.heard_at(member)
+            .is_none_or(|at| at >= since + BOTH_RUN_AFTER)
     }
 
     /// When a server was last heard.
@@ -152,11 +172,24 @@ impl Membership {
     /// Records the introduction of a server that belongs here.
     pub fn accept(&mut self, hello: Hello, now: Duration) {
         let id = hello.server.raft_id;
-        let is_own = self.own.as_ref().is_none_or(|hello| hello.server.raft_id == id);
+        let is_own = self
+            .own
+            .as_ref()
+            .is_none_or(|hello| hello.server.raft_id == id);
         if !is_own && (self.others.len() < OTHERS_MAX || self.others.contains_key(&id)) {
-            let earlier = self.others.get(&id).filter(|peer| peer.hello.process == hello.process);
+            let earlier = self
+                .others
+                .get(&id)
+                .filter(|peer| peer.hello.process == hello.process);
             let since = earlier.map_or(now, |earlier| earlier.since);
-            self.others.insert(id, Introduction { hello, at: now, since });
+            self.others.insert(
+                id,
+                Introduction {
+                    hello,
+                    at: now,
+                    since,
+                },
+            );
         }
     }
 
@@ -177,7 +210,8 @@ impl Membership {
                 *known != hello.server && known.boot_count <= hello.server.boot_count
             })
         };
-        self.others.retain(|id, peer| now < peer.at + GONE_AFTER || is_moving(id, &peer.hello));
+        self.others
+            .retain(|id, peer| now < peer.at + GONE_AFTER || is_moving(id, &peer.hello));
         self.refused.expire(now);
         // A leader repeats this. Without one, the other server may have been this one before.
         let is_repeated = matches!(self.refused_by, Some(Refusal::InUse { .. }));
@@ -204,7 +238,9 @@ impl Membership {
             && own_hello.has_leader == has_leader
             && own_hello.is_member == is_member
             && own_hello.candidates.len() == candidates.len()
-            && candidates.iter().all(|id| own_hello.candidates.contains(id));
+            && candidates
+                .iter()
+                .all(|id| own_hello.candidates.contains(id));
         if is_unchanged && self.published.is_introduced {
             return None;
         }
@@ -226,7 +262,9 @@ impl Membership {
     /// knows the same servers, and this one has the smallest id. Only a server without an obstacle
     /// may do so.
     pub fn starts_cluster(&self) -> bool {
-        let Some(own_hello) = &self.own else { return false };
+        let Some(own_hello) = &self.own else {
+            return false;
+        };
         let expected = usize::try_from(own_hello.bootstrap_expect).unwrap_or(usize::MAX);
         let agrees = |id: &u64| {
             *id == own_hello.server.raft_id
@@ -260,7 +298,8 @@ impl Membership {
 
     /// The introductions of servers that are not members.
     pub fn newcomers<'a>(&'a self, members: &'a Members) -> impl Iterator<Item = &'a Hello> {
-        self.introduced().filter(|hello| !members.contains(hello.server.raft_id))
+        self.introduced()
+            .filter(|hello| !members.contains(hello.server.raft_id))
     }
 
     /// The servers to keep connections to, if they have changed: the members, and those that want
@@ -277,8 +316,10 @@ impl Membership {
         if self.published.is_connected_to(&wanted) {
             return None;
         }
-        let wanted: Vec<_> =
-            wanted.into_iter().map(|(id, address)| (id, address.to_owned())).collect();
+        let wanted: Vec<_> = wanted
+            .into_iter()
+            .map(|(id, address)| (id, address.to_owned()))
+            .collect();
         self.published.connected = wanted.clone();
         Some(wanted)
     }
@@ -314,7 +355,10 @@ impl Membership {
     /// Followers do not hear each other, so one takes a copy of another's data for a move. The copy
     /// then stops. Without a leader, the two addresses of a silent member therefore take turns.
     fn tries_former_address(&self, id: u64, now: Duration) -> bool {
-        let silence = self.heard_at(id).map(|at| now.saturating_sub(at)).unwrap_or_default();
+        let silence = self
+            .heard_at(id)
+            .map(|at| now.saturating_sub(at))
+            .unwrap_or_default();
         self.own.as_ref().is_some_and(|own| !own.has_leader)
             && silence.as_millis() / GONE_AFTER.as_millis() % 2 == 1
     }
@@ -343,14 +387,26 @@ mod tests {
     fn a_member_keeps_its_new_address_until_the_state_has_it() {
         let hello = |raft_id: u64, address: &str, boot_count| {
             let address = address.to_owned();
-            let server = ServerRow { raft_id, address, boot_count, ..ServerRow::default() };
-            Hello { server, ..Hello::default() }
+            let server = ServerRow {
+                raft_id,
+                address,
+                boot_count,
+                ..ServerRow::default()
+            };
+            Hello {
+                server,
+                ..Hello::default()
+            }
         };
         let mut store = Store::default();
         let mut put = |hello: Hello| {
             let command = Command::System(SystemCommand::PutServer(Box::new(hello.server)));
             let at = LogIndex(store.at().0 + 1);
-            store.apply(&Entry { at, stamp: Stamp::default(), command });
+            store.apply(&Entry {
+                at,
+                stamp: Stamp::default(),
+                command,
+            });
             store.view()
         };
         let members = Members::of_voters(&[1, 2]);
@@ -364,14 +420,25 @@ mod tests {
         let old = put(hello(2, "old", 1));
         assert_eq!(connected(&mut membership, &old, 0), [(2, "old".to_owned())]);
         membership.accept(hello(2, "new", 2), Duration::ZERO);
-        assert_eq!(connected(&mut membership, &old, 100), [(2, "new".to_owned())]);
+        assert_eq!(
+            connected(&mut membership, &old, 100),
+            [(2, "new".to_owned())]
+        );
         // It may have been a copy, which has stopped.
-        membership.processes.introduce(&hello(2, "new", 2), true, Duration::from_secs(100));
+        membership
+            .processes
+            .introduce(&hello(2, "new", 2), true, Duration::from_secs(100));
         for (seconds, address) in [(102, "new"), (103, "old"), (106, "new"), (109, "old")] {
-            assert_eq!(connected(&mut membership, &old, seconds), [(2, address.to_owned())]);
+            assert_eq!(
+                connected(&mut membership, &old, seconds),
+                [(2, address.to_owned())]
+            );
         }
         // An introduction from before the newest start does not count.
         let newest = put(hello(2, "newest", 3));
-        assert_eq!(connected(&mut membership, &newest, 200), [(2, "newest".to_owned())]);
+        assert_eq!(
+            connected(&mut membership, &newest, 200),
+            [(2, "newest".to_owned())]
+        );
     }
 }

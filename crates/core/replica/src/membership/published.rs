@@ -36,7 +36,10 @@ pub(crate) struct DriverState {
 impl DriverState {
     /// True if the driver keeps connections to exactly these servers.
     pub(super) fn is_connected_to(&self, servers: &SortedMap<u64, &str>) -> bool {
-        let connected = self.connected.iter().map(|(id, address)| (*id, address.as_str()));
+        let connected = self
+            .connected
+            .iter()
+            .map(|(id, address)| (*id, address.as_str()));
         connected.eq(servers.iter().map(|(id, address)| (*id, *address)))
     }
 
@@ -81,8 +84,10 @@ impl DriverState {
             names.order();
             names
         };
-        let names =
-            MemberNames { voters: names(&members.voters), learners: names(&members.learners) };
+        let names = MemberNames {
+            voters: names(&members.voters),
+            learners: names(&members.learners),
+        };
         let is_changed = self.names != names && members.only().is_none();
         self.names.clone_from(&names);
         is_changed.then_some(names)
@@ -107,17 +112,35 @@ mod tests {
         let mut store = Store::default();
         for raft_id in 1..=3 {
             let address = format!("node{raft_id}");
-            let (name, node_id) = (address.as_str().into(), uuid::Uuid::from_u128(raft_id.into()));
-            let row = ServerRow { raft_id, name, node_id, address, ..ServerRow::default() };
+            let (name, node_id) = (
+                address.as_str().into(),
+                uuid::Uuid::from_u128(raft_id.into()),
+            );
+            let row = ServerRow {
+                raft_id,
+                name,
+                node_id,
+                address,
+                ..ServerRow::default()
+            };
             let command = Command::System(SystemCommand::PutServer(Box::new(row)));
-            store.apply(&Entry { at: LogIndex(raft_id), stamp: Stamp::default(), command });
+            store.apply(&Entry {
+                at: LogIndex(raft_id),
+                stamp: Stamp::default(),
+                command,
+            });
         }
         let (mut driver, view) = (DriverState::default(), store.view());
         let after = Members::of_voters(&[1, 2, 3]);
-        let during = Members { old_voters: vec![1], ..after.clone() };
+        let during = Members {
+            old_voters: vec![1],
+            ..after.clone()
+        };
         assert_eq!(driver.changed_names(&view, &during), None);
         assert_eq!([1, 2].map(|id| during.is_voter(id)), [true, false]);
-        let names = driver.changed_names(&view, &after).map(|names| names.voters);
+        let names = driver
+            .changed_names(&view, &after)
+            .map(|names| names.voters);
         assert_eq!(names.unwrap_or_default(), ["node1", "node2", "node3"]);
     }
 }

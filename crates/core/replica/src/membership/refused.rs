@@ -34,7 +34,14 @@ impl RefusedServers {
         let known = self.by_id.get(&id);
         let is_new = known.is_none_or(|known| known.process != process || known.why != *why);
         if self.by_id.len() < OTHERS_MAX || known.is_some() {
-            self.by_id.insert(id, RefusedServer { process, at: now, why: why.clone() });
+            self.by_id.insert(
+                id,
+                RefusedServer {
+                    process,
+                    at: now,
+                    why: why.clone(),
+                },
+            );
         }
         is_new
     }
@@ -66,6 +73,7 @@ impl RefusedServers {
 
     /// Forgets the servers that have been silent for long.
     pub fn expire(&mut self, now: Duration) {
-        self.by_id.retain(|_, refused| now < refused.at + REPORT_AGAIN_AFTER);
+        self.by_id
+            .retain(|_, refused| now < refused.at + REPORT_AGAIN_AFTER);
     }
 }

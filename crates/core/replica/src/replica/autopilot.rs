@@ -31,7 +31,12 @@ const VOTERS_MIN: usize = 3;
 const LEFT_KEPT_MS: u64 = 72 * 3_600_000;
 
 fn settings(replica: &ReplicaState) -> AutopilotSettings {
-    replica.log.view().autopilot().unwrap_or(&replica.config.autopilot).clone()
+    replica
+        .log
+        .view()
+        .autopilot()
+        .unwrap_or(&replica.config.autopilot)
+        .clone()
 }
 
 /// True for this server, and for others that were heard a short time ago.
@@ -67,7 +72,9 @@ pub(super) fn watch(replica: &mut ReplicaState, members: &Members) {
     let answered_at = &mut replica.leadership.health.answered_at;
     answered_at.retain(|id, _| members.contains(*id));
     for id in members.voters.iter().chain(&members.learners) {
-        answered_at.entry(*id).or_insert_with(|| replica.membership.heard_at(*id));
+        answered_at
+            .entry(*id)
+            .or_insert_with(|| replica.membership.heard_at(*id));
     }
 }
 
@@ -83,7 +90,10 @@ fn is_healthy(
     let silence_max = settings.last_contact_threshold + replica.clock.heartbeat_interval();
     answers(replica, id, now)
         && (is_own || now.saturating_sub(contact_at) <= silence_max)
-        && replica.log.consensus.has_entries(id, settings.max_trailing_logs)
+        && replica
+            .log
+            .consensus
+            .has_entries(id, settings.max_trailing_logs)
         && has_good_disk(replica, id)
 }
 
@@ -98,8 +108,15 @@ pub(super) fn has_good_disk(replica: &ReplicaState, id: u64) -> bool {
 
 /// True unless a server says that its disk is full or cannot be written.
 pub(super) fn has_room(replica: &ReplicaState, id: u64) -> bool {
-    let disk = replica.log.view().server(id).map(|row| replica.leadership.tasks.pool.disk(row));
-    !matches!(disk, Some(DiskHealth::AlmostFull | DiskHealth::Full | DiskHealth::Unwritable))
+    let disk = replica
+        .log
+        .view()
+        .server(id)
+        .map(|row| replica.leadership.tasks.pool.disk(row));
+    !matches!(
+        disk,
+        Some(DiskHealth::AlmostFull | DiskHealth::Full | DiskHealth::Unwritable)
+    )
 }
 
 /// Records the health of the members, and returns the learners that get their vote now.
@@ -111,7 +128,11 @@ pub(super) fn promotions(
     let settings = settings(replica);
     let is_formed = replica.membership.is_formed(replica.log.view(), members);
     // A new cluster does not wait.
-    let wait = if is_formed { settings.server_stabilization_time } else { Duration::ZERO };
+    let wait = if is_formed {
+        settings.server_stabilization_time
+    } else {
+        Duration::ZERO
+    };
     let is_due = now >= replica.leadership.health.checked_at + HEALTH_EVERY;
     if is_due {
         replica.leadership.health.checked_at = now;
@@ -122,7 +143,11 @@ pub(super) fn promotions(
         if is_healthy || is_due {
             replica.leadership.health.record(*id, now, is_healthy);
         }
-        let stable_time = replica.leadership.health.stable_time(*id, now).filter(|_| is_healthy);
+        let stable_time = replica
+            .leadership
+            .health
+            .stable_time(*id, now)
+            .filter(|_| is_healthy);
         if members.learners.contains(id) && stable_time.is_some_and(|time| time >= wait) {
             promotions.push((*id, MemberChange::Promote));
         }
@@ -151,7 +176,9 @@ pub(super) fn replaced(replica: &ReplicaState, members: &Members, now: Duration)
     });
     // A learner that still introduces itself would be added again at once.
     let is_silent = |id: &&u64| is_long_ago(replica.membership.heard_at(**id));
-    voter.or(members.learners.iter().filter(is_gone).find(is_silent)).copied()
+    voter
+        .or(members.learners.iter().filter(is_gone).find(is_silent))
+        .copied()
 }
 
 /// Raises the level to the highest that the members and the `added` servers support. Call it only
@@ -161,7 +188,10 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     if level(replica) >= LEVEL_MAX {
         return;
     }
-    let expected = replica.membership.hello().map_or(0, |hello| hello.bootstrap_expect);
+    let expected = replica
+        .membership
+        .hello()
+        .map_or(0, |hello| hello.bootstrap_expect);
     let servers = members.voters.len() + members.learners.len() + added.len();
     // A server that a new cluster still waits for may support less.
     let is_complete = replica.role.is_leader || (!added.is_empty() && servers >= expected as usize);
@@ -183,26 +213,40 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
     let view = replica.log.view();
     if level(replica) >= LEVEL_OPERATOR && view.autopilot().is_none() {
         let settings = replica.config.autopilot.clone();
-        let set = AutopilotSet { settings, cas: Some(Index(0)) };
+        let set = AutopilotSet {
+            settings,
+            cas: Some(Index(0)),
+        };
         commands.push(Command::System(SystemCommand::Autopilot(Box::new(set))));
     }
     if level(replica) >= LEVEL_GATES && view.feature_gates().is_none() {
         let gates = replica.config.feature_gates.clone();
-        let set = FeatureGatesSet { gates, source: GateSource::Bootstrap, cas: Some(Index(0)) };
+        let set = FeatureGatesSet {
+            gates,
+            source: GateSource::Bootstrap,
+            cas: Some(Index(0)),
+        };
         commands.push(Command::System(SystemCommand::FeatureGates(Box::new(set))));
     }
     let now_ms = view.system().running_ms();
     for left in view.left_servers() {
         if left.since_ms + LEFT_KEPT_MS < now_ms {
             let raft_id = left.server.raft_id;
-            let prune = SystemCommand::Leave { raft_id, reason: LeaveReason::Pruned };
+            let prune = SystemCommand::Leave {
+                raft_id,
+                reason: LeaveReason::Pruned,
+            };
             commands.push(Command::System(prune));
         }
     }
     let settings = &replica.config.acl.settings;
     if settings.is_enabled && level(replica) >= LEVEL_ACL && !replica.disk_space().is_blocked() {
         let Leader { state, writes, .. } = &mut replica.leadership.tasks;
-        commands.extend(state.acl.tick(&replica.clock, view, settings, &mut writes.admission));
+        commands.extend(
+            state
+                .acl
+                .tick(&replica.clock, view, settings, &mut writes.admission),
+        );
     }
     commands
 }
@@ -216,7 +260,13 @@ fn common_level(replica: &ReplicaState, members: &Members, added: &[ServerRow]) 
         let row = own_row.filter(|server| server.raft_id == *id);
         let level = row.or(replica.log.view().server(*id))?.level;
         // A member that was rolled back has introduced itself before its row can change.
-        Some(replica.membership.met.level_of(*id).map_or(level, |introduced| introduced.min(level)))
+        Some(
+            replica
+                .membership
+                .met
+                .level_of(*id)
+                .map_or(level, |introduced| introduced.min(level)),
+        )
     });
     let levels = levels.chain(added.iter().map(|row| Some(row.level)));
     levels.min().flatten().map(|level| level.min(LEVEL_MAX))
@@ -224,5 +274,9 @@ fn common_level(replica: &ReplicaState, members: &Members, added: &[ServerRow]) 
 
 /// The level for the next entry.
 pub(super) fn level(replica: &ReplicaState) -> Level {
-    replica.leadership.tasks.state.next_level(replica.log.view())
+    replica
+        .leadership
+        .tasks
+        .state
+        .next_level(replica.log.view())
 }

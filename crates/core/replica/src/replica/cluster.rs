@@ -40,11 +40,17 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
     let own_cluster = replica.log.view().system().cluster_id;
     // A server with data stays in the cluster that its state names.
     if !own_cluster.is_nil() {
-        return WantedCluster { id: Some(own_cluster), is_joining: false };
+        return WantedCluster {
+            id: Some(own_cluster),
+            is_joining: false,
+        };
     }
     let (leader, now) = (replica.log.consensus.leader(), replica.clock.now());
     let id = replica.membership.cluster_to_name(leader, members, now);
-    WantedCluster { id, is_joining: false }
+    WantedCluster {
+        id,
+        is_joining: false,
+    }
 }
 
 /// Why a server without data does not start a cluster now.
@@ -61,7 +67,11 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
     if !system.cluster_id.is_nil() {
         let recoveries = u32::try_from(system.recoveries.len()).unwrap_or(u32::MAX);
         let (id, is_temporary) = (system.cluster_id, replica.config.is_temporary);
-        let cluster = ClusterId { id, recoveries, is_temporary };
+        let cluster = ClusterId {
+            id,
+            recoveries,
+            is_temporary,
+        };
         return if recoveries == 0 && may_end(replica) {
             ClusterTag::New(cluster)
         } else {
@@ -70,7 +80,11 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
     }
     // A new cluster has no id at first, nor has a member that copies its data.
     let is_empty = members.is_empty() && replica.log.consensus.leader() == 0;
-    if is_empty { ClusterTag::Empty } else { ClusterTag::Unknown }
+    if is_empty {
+        ClusterTag::Empty
+    } else {
+        ClusterTag::Unknown
+    }
 }
 
 /// True if nobody can miss the cluster: it has just begun, and has no data of users.
@@ -79,13 +93,19 @@ fn may_end(replica: &ReplicaState) -> bool {
     let (view, automatic) = (replica.log.view(), &replica.config.automatic_entries);
     is_young(replica)
         && !has_user_data(view, moving())
-        && view.entries().list("").into_iter().all(|row| automatic.contains(row))
+        && view
+            .entries()
+            .list("")
+            .into_iter()
+            .all(|row| automatic.contains(row))
 }
 
 fn is_young(replica: &ReplicaState) -> bool {
     let (roots, clock) = (replica.log.view().connect().roots(), &replica.clock);
     let is_young = |began_s| bootstrap::is_young(began_s, clock.wall_ms, clock.now());
-    roots.first().is_some_and(|root| is_young(root.not_before_s))
+    roots
+        .first()
+        .is_some_and(|root| is_young(root.not_before_s))
 }
 
 /// Puts a new cluster in standby if any of its servers has met another cluster's servers in the
@@ -106,17 +126,31 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     };
     if is_due && autopilot::level(replica) >= LEVEL_STANDBY {
         let (leader, context) = replica.leader_context();
-        leader.propose_own(context, vec![Command::System(SystemCommand::Mode(Mode::Withdrawn))]);
+        leader.propose_own(
+            context,
+            vec![Command::System(SystemCommand::Mode(Mode::Withdrawn))],
+        );
     }
 }
 
 /// True if this server is alone in its cluster, and the pool has a lasting one of several servers.
 fn knows_larger_cluster(replica: &ReplicaState) -> bool {
-    let (pool, id) =
-        (replica.leadership.tasks.pool.members(), replica.log.view().system().cluster_id);
-    let hello = replica.membership.hello().filter(|_| own_servers(replica) == 1);
-    let successor =
-        hello.and_then(|hello| NewCluster { own: &hello.server.name, id, pool }.successor());
+    let (pool, id) = (
+        replica.leadership.tasks.pool.members(),
+        replica.log.view().system().cluster_id,
+    );
+    let hello = replica
+        .membership
+        .hello()
+        .filter(|_| own_servers(replica) == 1);
+    let successor = hello.and_then(|hello| {
+        NewCluster {
+            own: &hello.server.name,
+            id,
+            pool,
+        }
+        .successor()
+    });
     successor.is_some_and(|(_, cluster)| servers_of(replica, cluster.id) > 1)
 }
 
@@ -129,7 +163,9 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
     let is_own = |node: &NodeName| {
         let is_server = view.servers().any(|row| row.name == *node);
         let mut services = catalog.services_on(node);
-        let mut checks = catalog.checks_on(node).map(|check| check.id.as_str() == SERF_HEALTH);
+        let mut checks = catalog
+            .checks_on(node)
+            .map(|check| check.id.as_str() == SERF_HEALTH);
         (is_server || checks.next() == Some(true))
             && checks.all(|is_own| is_own)
             && services.all(|service| is_server && service.id.as_str() == SERVER_SERVICE)
@@ -137,14 +173,19 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
     let moving = moving.and_then(|id| view.server(id)).map(|row| &row.name);
     let settings = view.answer(&Query::Autopilot, &Rights::All).body;
     let queries = || view.body(&Query::Prepared(PreparedRead::List), &Rights::All);
-    let mut gates = view.feature_gates().into_iter().flat_map(|policy| policy.gates.values());
+    let mut gates = view
+        .feature_gates()
+        .into_iter()
+        .flat_map(|policy| policy.gates.values());
     !view.kv().is_empty()
         || view.kv().oldest_tombstone().is_some()
         || view.acl().all().any(|row| !view.acl().is_built_in(row))
         || view.sessions().iter().next().is_some()
         || matches!(settings, Body::Autopilot(Some(row)) if row.modify_index > row.create_index)
         || gates.any(|gate| gate.source == GateSource::Operator)
-        || catalog.all_nodes().any(|row| Some(&row.node) != moving && !is_own(&row.node))
+        || catalog
+            .all_nodes()
+            .any(|row| Some(&row.node) != moving && !is_own(&row.node))
         || matches!(queries(), Body::Prepared(Ok(rows)) if !rows.is_empty())
 }
 
@@ -172,7 +213,13 @@ pub(super) fn give_way(
         return Ok(());
     }
     let pool = replica.leadership.tasks.pool.members();
-    match (NewCluster { own: &hello.server.name, id: cluster.id, pool }).successor() {
+    match (NewCluster {
+        own: &hello.server.name,
+        id: cluster.id,
+        pool,
+    })
+    .successor()
+    {
         Some((name, cluster)) => Err(Fatal::GivesWay { name, cluster }),
         None => Ok(()),
     }
@@ -193,15 +240,27 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
         && members.voters == [replica.config.id]
         && log.consensus.is_elected()
         && log.applied_own_term()
-        && !members.learners.iter().any(|id| log.consensus.has_entries(*id, u64::MAX));
+        && !members
+            .learners
+            .iter()
+            .any(|id| log.consensus.has_entries(*id, u64::MAX));
     // Any other server may be a member that lags, until the leader of the others denies that.
     let is_refused = membership.refused_by == Some(Refusal::Unformed)
         && !(log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now()));
-    let other = membership.formed_elsewhere().filter(|_| is_alone || is_refused);
+    let other = membership
+        .formed_elsewhere()
+        .filter(|_| is_alone || is_refused);
     let Some(other) = other else { return Ok(()) };
     let recoveries = u32::try_from(other.recoveries.len()).unwrap_or(u32::MAX);
-    let cluster = ClusterId { id: other.cluster_id, recoveries, is_temporary: false };
-    Err(Fatal::GivesWay { name: other.server.name.clone(), cluster })
+    let cluster = ClusterId {
+        id: other.cluster_id,
+        recoveries,
+        is_temporary: false,
+    };
+    Err(Fatal::GivesWay {
+        name: other.server.name.clone(),
+        cluster,
+    })
 }
 
 /// The number of servers in the cluster of this one. A server that was accepted while it had no
@@ -210,7 +269,9 @@ pub(super) fn own_servers(replica: &ReplicaState) -> usize {
     let members = replica.log.members();
     let (view, pool) = (replica.log.view(), replica.leadership.tasks.pool.members());
     let stays = |id: &&u64| {
-        let member = view.server(**id).and_then(|row| pool.get(&row.name.folded()));
+        let member = view
+            .server(**id)
+            .and_then(|row| pool.get(&row.name.folded()));
         member.is_none_or(|member| member.may_be_of(view.system().cluster_id))
     };
     (members.voters.len() + members.learners.iter().filter(stays).count()).max(1)
@@ -218,9 +279,17 @@ pub(super) fn own_servers(replica: &ReplicaState) -> usize {
 
 /// The number of servers of a cluster, as far as the pool knows them. Failed ones count too.
 pub(super) fn servers_of(replica: &ReplicaState, cluster: uuid::Uuid) -> usize {
-    let servers =
-        replica.leadership.tasks.pool.members().values().filter(|member| member.is_server);
+    let servers = replica
+        .leadership
+        .tasks
+        .pool
+        .members()
+        .values()
+        .filter(|member| member.is_server);
     let known = servers.filter(|server| server.status != PoolStatus::Left);
     let is_same = |tag: ClusterTag| tag.cluster().is_some_and(|known| known.id == cluster);
-    known.filter(|server| is_same(server.cluster)).count().max(1)
+    known
+        .filter(|server| is_same(server.cluster))
+        .count()
+        .max(1)
 }

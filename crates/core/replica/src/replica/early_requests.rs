@@ -58,11 +58,14 @@ impl EarlyRequests {
     /// Removes all other requests, and returns them with the time that they have left.
     pub fn take(&mut self, now: Duration) -> impl Iterator<Item = (u64, LeaderRequest)> + use<> {
         self.bytes = 0;
-        std::mem::take(&mut self.requests).into_iter().map(move |(from, came_at, mut request)| {
-            let waited_ms = u64::try_from(now.saturating_sub(came_at).as_millis());
-            request.remaining_ms =
-                request.remaining_ms.saturating_sub(waited_ms.unwrap_or(u64::MAX));
-            (from, request)
-        })
+        std::mem::take(&mut self.requests)
+            .into_iter()
+            .map(move |(from, came_at, mut request)| {
+                let waited_ms = u64::try_from(now.saturating_sub(came_at).as_millis());
+                request.remaining_ms = request
+                    .remaining_ms
+                    .saturating_sub(waited_ms.unwrap_or(u64::MAX));
+                (from, request)
+            })
     }
 }

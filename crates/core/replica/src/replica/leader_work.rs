@@ -28,15 +28,24 @@ pub(super) fn request(
     let is_local = matches!(work, LeaderWork::Signal(Signal::Members { is_stale: true }));
     if replica.leads() || is_local {
         // The only server of a cluster never loses its leadership.
-        let begin =
-            || replica.log.consensus.has_peers().then(|| replica.requests.forwarding.begin());
+        let begin = || {
+            replica
+                .log
+                .consensus
+                .has_peers()
+                .then(|| replica.requests.forwarding.begin())
+        };
         let origin = origin.or_else(begin);
         carry_out(replica, request, work, origin, effects);
         return;
     }
     let deadline = replica.clock.now() + replica.config.leader_wait;
     effects.extend(
-        replica.requests.forwarding.add(request, work, origin, deadline).map(client_effect),
+        replica
+            .requests
+            .forwarding
+            .add(request, work, origin, deadline)
+            .map(client_effect),
     );
 }
 
@@ -52,24 +61,41 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let (leader, supported) = (replica.log.consensus.leader(), leader_level(replica));
     for mut request in replica.requests.forwarding.take_unsent(now) {
         if let Some(result) = refusal(replica, supported, &request.work) {
-            let response =
-                LeaderResponse { process: request.process, number: request.number, result };
-            effects.extend(replica.requests.receive(now, replica.log.apply.at(), response));
+            let response = LeaderResponse {
+                process: request.process,
+                number: request.number,
+                result,
+            };
+            effects.extend(
+                replica
+                    .requests
+                    .receive(now, replica.log.apply.at(), response),
+            );
             continue;
         }
         if let LeaderWork::Write(_, options) = &mut request.work {
             options.caller = replica.config.acl.for_peer(supported, &options.caller);
             options.note.take_if(|_| supported < LEVEL_HISTORY);
         }
-        replica.outbox.send(leader, MessageBody::Request(Box::new(request)));
+        replica
+            .outbox
+            .send(leader, MessageBody::Request(Box::new(request)));
     }
 }
 
 /// The highest level that the leader is known to support. The state alone does not tell: that of a
 /// new member is empty until it has copied the data.
 pub(super) fn leader_level(replica: &ReplicaState) -> Level {
-    let introduced = replica.membership.met.level_of(replica.log.consensus.leader());
-    replica.log.view().system().level.max(introduced.unwrap_or_default())
+    let introduced = replica
+        .membership
+        .met
+        .level_of(replica.log.consensus.leader());
+    replica
+        .log
+        .view()
+        .system()
+        .level
+        .max(introduced.unwrap_or_default())
 }
 
 /// The answer in place of a leader that cannot read a request, and so would not even refuse it.
@@ -82,7 +108,10 @@ fn refusal(
         LeaderWork::Write(command, _) => {
             command::may_write(supported, command).err()?;
             let why = command::may_write(replica.log.view().system().level, command).err()?;
-            Some(Ok(LeaderAnswer::Write { outcome: Outcome::Refused(why), at: 0 }))
+            Some(Ok(LeaderAnswer::Write {
+                outcome: Outcome::Refused(why),
+                at: 0,
+            }))
         }
         LeaderWork::Signal(signal) => {
             (supported < signal.level()).then_some(Err(ClusterError::UnknownRequest))
@@ -101,19 +130,32 @@ pub(super) fn carry_out(
     match work {
         LeaderWork::Write(command, options) => {
             let requester = Some(Requester::Client(request));
-            write(replica, PendingWrite { requester, command, options, origin, deadline: None });
+            write(
+                replica,
+                PendingWrite {
+                    requester,
+                    command,
+                    options,
+                    origin,
+                    deadline: None,
+                },
+            );
         }
         LeaderWork::Signal(signal) => {
             let outcome = carry_out_signal(replica, &signal);
             if let (None, Some(origin)) = (&outcome, origin) {
                 let deadline = replica.clock.now() + transfer::time_max(replica);
                 let work = LeaderWork::Signal(signal);
-                let earlier =
-                    replica.requests.forwarding.take_back(origin, request, work, deadline);
+                let earlier = replica
+                    .requests
+                    .forwarding
+                    .take_back(origin, request, work, deadline);
                 effects.extend(earlier.map(client_effect));
                 return;
             }
-            origin.into_iter().for_each(|origin| replica.requests.forwarding.end(origin));
+            origin
+                .into_iter()
+                .for_each(|origin| replica.requests.forwarding.end(origin));
             let result = outcome.unwrap_or(Err(ClusterError::LeadershipLost));
             effects.push(Effect::Signalled { request, result });
         }
@@ -124,24 +166,55 @@ pub(super) fn carry_out(
 pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderRequest) {
     let consensus = &replica.log.consensus;
     if consensus.is_elected() && consensus.term() == request.term && !replica.leads() {
-        return replica.requests.early.keep(replica.clock.now(), from, request);
+        return replica
+            .requests
+            .early
+            .keep(replica.clock.now(), from, request);
     }
-    let LeaderRequest { process, number, answered, term, remaining_ms, work } = request;
+    let LeaderRequest {
+        process,
+        number,
+        answered,
+        term,
+        remaining_ms,
+        work,
+    } = request;
     if !replica.leads() || term != replica.role.term || remaining_ms == 0 {
         return;
     }
     match work {
         LeaderWork::Write(command, options) => {
-            let origin = Some(Origin { process, sequence: number, answered });
+            let origin = Some(Origin {
+                process,
+                sequence: number,
+                answered,
+            });
             let requester = Some(Requester::Server(from));
             let deadline = Some(replica.clock.now() + Duration::from_millis(remaining_ms));
-            write(replica, PendingWrite { requester, command, options, origin, deadline });
+            write(
+                replica,
+                PendingWrite {
+                    requester,
+                    command,
+                    options,
+                    origin,
+                    deadline,
+                },
+            );
         }
         LeaderWork::Signal(signal) => {
             // Otherwise the other server sends it to the next leader.
             if let Some(outcome) = carry_out_signal(replica, &signal) {
                 let result = outcome.map(LeaderAnswer::Signal);
-                respond(replica, from, LeaderResponse { process, number, result });
+                respond(
+                    replica,
+                    from,
+                    LeaderResponse {
+                        process,
+                        number,
+                        result,
+                    },
+                );
             }
         }
     }
@@ -152,11 +225,20 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
 pub(super) fn query(replica: &ReplicaState, from: u64, request: QueryRequest) -> Option<Effect> {
     let can_answer = request.remaining_ms > 0 && request.at <= replica.log.apply.at();
     let (own_id, own_process) = (replica.config.id, replica.requests.forwarding.process());
-    can_answer.then(|| Effect::AnswerQuery(RemoteQuery { own: own_id, own_process, from, request }))
+    can_answer.then(|| {
+        Effect::AnswerQuery(RemoteQuery {
+            own: own_id,
+            own_process,
+            from,
+            request,
+        })
+    })
 }
 
 fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
-    replica.outbox.send(to, MessageBody::Response(Box::new(response)));
+    replica
+        .outbox
+        .send(to, MessageBody::Response(Box::new(response)));
 }
 
 /// None if the next leader has the outcome.
@@ -169,7 +251,10 @@ fn carry_out_signal(
     }
     let duty = replica.leadership.tasks.duty();
     let state = &mut replica.leadership.tasks.state;
-    let moment = Moment { now: replica.clock.now(), wall_ms: replica.clock.wall_ms };
+    let moment = Moment {
+        now: replica.clock.now(),
+        wall_ms: replica.clock.wall_ms,
+    };
     Some(Ok(match signal {
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
         // Servers of all versions know this error.
@@ -190,7 +275,10 @@ fn carry_out_signal(
         Signal::Usage(accessor) => SignalOutcome::Usage(state.acl.usage(accessor)),
         Signal::Relay(relay) => state.relays.carry_out(replica.clock.now(), relay),
         Signal::Report(report) => {
-            match state.pushes.keep(replica.clock.now(), replica.log.view(), report) {
+            match state
+                .pushes
+                .keep(replica.clock.now(), replica.log.view(), report)
+            {
                 true => SignalOutcome::Done,
                 false => SignalOutcome::NotFound,
             }
@@ -241,16 +329,35 @@ fn write(replica: &mut ReplicaState, write: PendingWrite) {
 /// Sends the answers of writes to their clients, or to the servers that got them.
 pub(super) fn answer_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     while let Some(answer) = replica.leadership.tasks.writes.next_answer() {
-        let WriteAnswer { requester, origin, result } = answer;
+        let WriteAnswer {
+            requester,
+            origin,
+            result,
+        } = answer;
         match (requester, origin) {
             (Requester::Client(request), origin) => {
-                origin.into_iter().for_each(|origin| replica.requests.forwarding.end(origin));
+                origin
+                    .into_iter()
+                    .for_each(|origin| replica.requests.forwarding.end(origin));
                 effects.push(Effect::Reply { request, result });
             }
-            (Requester::Server(to), Some(Origin { process, sequence, .. })) => {
+            (
+                Requester::Server(to),
+                Some(Origin {
+                    process, sequence, ..
+                }),
+            ) => {
                 let at = replica.log.apply.at();
                 let result = result.map(|outcome| LeaderAnswer::Write { outcome, at });
-                respond(replica, to, LeaderResponse { process, number: sequence, result });
+                respond(
+                    replica,
+                    to,
+                    LeaderResponse {
+                        process,
+                        number: sequence,
+                        result,
+                    },
+                );
             }
             (Requester::Server(_), None) => {}
         }
@@ -264,12 +371,17 @@ pub(super) fn lose_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect>)
         match write {
             LostWrite::Repeatable(request, origin, command, options) => {
                 let work = LeaderWork::Write(command, options);
-                let earlier =
-                    replica.requests.forwarding.take_back(origin, request, work, deadline);
+                let earlier = replica
+                    .requests
+                    .forwarding
+                    .take_back(origin, request, work, deadline);
                 effects.extend(earlier.map(client_effect));
             }
             LostWrite::Failed(request, error) => {
-                effects.push(Effect::Reply { request, result: Err(error) });
+                effects.push(Effect::Reply {
+                    request,
+                    result: Err(error),
+                });
             }
         }
     }

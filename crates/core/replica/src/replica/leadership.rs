@@ -21,7 +21,13 @@ pub(super) struct Leadership {
 impl Leadership {
     pub fn new(tasks: Leader, lease: Lease) -> Leadership {
         let (transfer, succession, health) = Default::default();
-        Leadership { tasks, lease, transfer, succession, health }
+        Leadership {
+            tasks,
+            lease,
+            transfer,
+            succession,
+            health,
+        }
     }
 
     /// Another server may lead from now on.
@@ -64,7 +70,9 @@ impl MemberHealth {
 
     /// How long a member has been healthy; none if it is not.
     pub fn stable_time(&self, id: u64, now: Duration) -> Option<Duration> {
-        self.stable_since.get(&id).map(|since| now.saturating_sub(*since))
+        self.stable_since
+            .get(&id)
+            .map(|since| now.saturating_sub(*since))
     }
 }
 

@@ -44,14 +44,28 @@ impl ReplicatedLog {
         entries: Vec<LogEntry>,
         entropy: &mut ChaCha12Rng,
     ) -> Result<ReplicatedLog, Fatal> {
-        let RestoredState { mut store, mut term, mut members, snapshot_bytes, format } = restored;
+        let RestoredState {
+            mut store,
+            mut term,
+            mut members,
+            snapshot_bytes,
+            format,
+        } = restored;
         let mut compaction = Compaction::new(store.at().0, snapshot_bytes);
-        let snapshot = SnapshotSource { index: store.at().0, term, members: members.clone() };
+        let snapshot = SnapshotSource {
+            index: store.at().0,
+            term,
+            members: members.clone(),
+        };
         if members.is_empty() {
             // A server without members votes only for itself, when it starts a cluster.
             let starts_cluster = config.voters.is_empty() && hard_state.vote == config.id;
             let only_self = [config.id];
-            members = Members::of_voters(if starts_cluster { &only_self } else { &config.voters });
+            members = Members::of_voters(if starts_cluster {
+                &only_self
+            } else {
+                &config.voters
+            });
         }
         let mut entries = entries.into_iter().peekable();
         let (mut changes, mut lock_delays) =
@@ -92,7 +106,12 @@ impl ReplicatedLog {
         apply.lock_delays = lock_delays;
         apply.recovered_index = consensus.last_index();
         let (snapshots, disk) = (Snapshots::new(compaction), DiskWatch::default());
-        Ok(ReplicatedLog { consensus, apply, snapshots, disk })
+        Ok(ReplicatedLog {
+            consensus,
+            apply,
+            snapshots,
+            disk,
+        })
     }
 
     pub fn view(&self) -> &View {
@@ -120,7 +139,9 @@ impl ReplicatedLog {
             return output;
         }
         let (state, members) = (self.apply.hash(), self.consensus.members());
-        self.apply.chain_check.add_state(&mut output.messages, state, members, now);
+        self.apply
+            .chain_check
+            .add_state(&mut output.messages, state, members, now);
         for message in &mut output.messages {
             if let MessageBody::SnapshotOffer(offer) = &mut message.body {
                 offer.lock_delays = self.apply.lock_delays.for_offer(now);
@@ -153,7 +174,12 @@ impl ReplicatedLog {
 /// The running time after the entries that follow the state, up to the first without a command.
 /// A server may not know that its last entries are committed, but their time has passed.
 fn running_ms_at_end_of_log(clock: &AgeClock, entries: &[LogEntry]) -> u64 {
-    let last = entries.iter().take_while(|entry| entry.kind == KIND_COMMAND).last();
+    let last = entries
+        .iter()
+        .take_while(|entry| entry.kind == KIND_COMMAND)
+        .last();
     let decoded = last.and_then(|entry| decode_entry(&entry.data).ok());
-    decoded.and_then(|(stamp, _)| clock.running_ms_at(stamp.wall_ms)).unwrap_or(clock.now_ms())
+    decoded
+        .and_then(|(stamp, _)| clock.running_ms_at(stamp.wall_ms))
+        .unwrap_or(clock.now_ms())
 }

@@ -29,7 +29,14 @@ const REGISTER_EVERY: Duration = Duration::from_secs(2);
 
 /// To be called for each message of another server. False if it must be ignored.
 pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool {
-    let ReplicaState { membership, log, outbox, clock, config, .. } = replica;
+    let ReplicaState {
+        membership,
+        log,
+        outbox,
+        clock,
+        config,
+        ..
+    } = replica;
     match &message.body {
         // An introduction says whether the process may be heard.
         MessageBody::Hello(hello) if hello.server.raft_id == message.from => true,
@@ -37,12 +44,19 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
         // it, because two servers may be wrong about each other.
         MessageBody::Hello(hello) if hello.server.raft_id == config.id => {
             if let Some(own_hello) = membership.hello() {
-                outbox.send(message.from, MessageBody::Hello(Box::new(own_hello.clone())));
+                outbox.send(
+                    message.from,
+                    MessageBody::Hello(Box::new(own_hello.clone())),
+                );
             }
             false
         }
         _ if membership.is_foreign(message.from, log.view(), log.members()) => {
-            for hello in membership.ignore(message.from, clock.now()).into_iter().flatten() {
+            for hello in membership
+                .ignore(message.from, clock.now())
+                .into_iter()
+                .flatten()
+            {
                 outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
             }
             false
@@ -61,7 +75,9 @@ pub(super) fn receive(
     hello: Hello,
     effects: &mut Vec<Effect>,
 ) -> Result<(), Fatal> {
-    let Some(own_hello) = replica.membership.hello() else { return Ok(()) };
+    let Some(own_hello) = replica.membership.hello() else {
+        return Ok(());
+    };
     let (id, leader) = (hello.server.raft_id, replica.log.consensus.leader());
     let (is_direct, now) = (from == id, replica.clock.now());
     if id == own_hello.server.raft_id {
@@ -72,7 +88,10 @@ pub(super) fn receive(
         }
         return Ok(());
     }
-    let servers = [cluster::own_servers(replica), cluster::servers_of(replica, hello.cluster_id)];
+    let servers = [
+        cluster::own_servers(replica),
+        cluster::servers_of(replica, hello.cluster_id),
+    ];
     let comparison = foreign_servers::compare(own_hello, &hello, servers);
     if is_direct {
         replica.membership.met.meet(&hello, now);
@@ -100,19 +119,29 @@ pub(super) fn receive(
         return Ok(());
     }
     let is_known = known == Some(&hello.server) && replica.log.members().contains(id);
-    if !replica.membership.processes.introduce(&hello, is_direct, now) {
+    if !replica
+        .membership
+        .processes
+        .introduce(&hello, is_direct, now)
+    {
         return Ok(());
     }
     replica.membership.accept(hello.clone(), now);
     if !is_known && replica.log.follows() && id != leader {
-        replica.outbox.send(leader, MessageBody::Hello(Box::new(hello)));
+        replica
+            .outbox
+            .send(leader, MessageBody::Hello(Box::new(hello)));
     }
     Ok(())
 }
 
 /// Reports a server that does not belong here.
 fn refuse(replica: &mut ReplicaState, hello: &Hello, why: Refusal, effects: &mut Vec<Effect>) {
-    if replica.membership.refused.record(hello, &why, replica.clock.now()) {
+    if replica
+        .membership
+        .refused
+        .record(hello, &why, replica.clock.now())
+    {
         let server = Box::new(hello.server.clone());
         effects.push(Effect::Notice(Notice::Refused { server, why }));
     }
@@ -178,9 +207,17 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     judge(replica, now, effects);
     let has_leader = replica.log.consensus.leader() != 0;
     let wanted = cluster::wanted(replica, &members);
-    if let Some(hello) = replica.membership.tick(now, &view, &members, has_leader, wanted) {
+    if let Some(hello) = replica
+        .membership
+        .tick(now, &view, &members, has_leader, wanted)
+    {
         let (process, body) = (hello.process, MessageBody::Hello(Box::new(hello.clone())));
-        effects.push(Effect::Introduce(ServerMessage { from, process, to: 0, body }));
+        effects.push(Effect::Introduce(ServerMessage {
+            from,
+            process,
+            to: 0,
+            body,
+        }));
     }
     let tag = cluster::tag(replica, &members);
     cluster::give_way(replica, &members, tag)?;
@@ -207,7 +244,9 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
             let voters = members.voters.iter().copied().filter(|_| !is_member);
             let known = replica.membership.known().chain(voters).collect_set();
             for to in known {
-                replica.outbox.send(to, MessageBody::Hello(Box::new(hello.clone())));
+                replica
+                    .outbox
+                    .send(to, MessageBody::Hello(Box::new(hello.clone())));
             }
         }
     }
@@ -231,17 +270,37 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
 
 /// The members, as this server knows them.
 pub(super) fn status(replica: &ReplicaState) -> Vec<MemberStatus> {
-    let ReplicaState { log, membership, leadership, clock, .. } = replica;
+    let ReplicaState {
+        log,
+        membership,
+        leadership,
+        clock,
+        ..
+    } = replica;
     let (apply, consensus) = (&log.apply, &log.consensus);
     let (members, now) = (consensus.members(), clock.now());
     // The state of a new cluster does not have this server yet.
     let own_row = membership.hello().map(|hello| &hello.server);
     let status = |id: &u64| {
         let id = *id;
-        let (is_own, is_alive) = (id == replica.config.id, autopilot::answers(replica, id, now));
-        let contact_at = if is_own { Some(now) } else { autopilot::contact_at(replica, id) };
-        let stable_time = leadership.health.stable_time(id, now).filter(|_| replica.role.is_leader);
-        let server = apply.view().server(id).or(own_row.filter(|_| is_own))?.clone();
+        let (is_own, is_alive) = (
+            id == replica.config.id,
+            autopilot::answers(replica, id, now),
+        );
+        let contact_at = if is_own {
+            Some(now)
+        } else {
+            autopilot::contact_at(replica, id)
+        };
+        let stable_time = leadership
+            .health
+            .stable_time(id, now)
+            .filter(|_| replica.role.is_leader);
+        let server = apply
+            .view()
+            .server(id)
+            .or(own_row.filter(|_| is_own))?
+            .clone();
         if apply.view().left_server(id).is_some() {
             return None;
         }
@@ -255,7 +314,12 @@ pub(super) fn status(replica: &ReplicaState) -> Vec<MemberStatus> {
             stable_ms: stable_time.map(whole_ms),
         })
     };
-    members.voters.iter().chain(&members.learners).filter_map(status).collect()
+    members
+        .voters
+        .iter()
+        .chain(&members.learners)
+        .filter_map(status)
+        .collect()
 }
 
 fn whole_ms(time: Duration) -> u64 {
@@ -314,7 +378,9 @@ fn change_members(
                 }
                 continue;
             }
-            let removed = earlier.iter().map(|known| (known.raft_id, MemberChange::Remove));
+            let removed = earlier
+                .iter()
+                .map(|known| (known.raft_id, MemberChange::Remove));
             changes.extend(removed);
             added.push(row.clone());
             changes.push((row.raft_id, MemberChange::AddLearner));
@@ -339,7 +405,9 @@ fn change_members(
     }
     if replica.role.is_leader {
         let ids = members.voters.iter().chain(&members.learners).copied();
-        let running = ids.filter(|id| autopilot::answers(replica, *id, now)).collect_set();
+        let running = ids
+            .filter(|id| autopilot::answers(replica, *id, now))
+            .collect_set();
         replica.leadership.tasks.state.running = running;
         commands.append(&mut autopilot::commands(replica));
     }
@@ -354,7 +422,11 @@ fn change_members(
 fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<ServerRow> {
     let mut rows: Vec<ServerRow> = Vec::new();
     let own_row = replica.membership.hello().map(|hello| &hello.server);
-    rows.extend(own_row.filter(|row| view.server(row.raft_id) != Some(row)).cloned());
+    rows.extend(
+        own_row
+            .filter(|row| view.server(row.raft_id) != Some(row))
+            .cloned(),
+    );
     for hello in replica.membership.introduced() {
         let row = &hello.server;
         let is_new =
@@ -381,7 +453,9 @@ fn report_failures(
     }
     // A new leader has not heard the others yet.
     let may_report = replica.requests.forwarding.leader_age(now) >= GONE_AFTER;
-    let others = view.servers().filter(|row| row.raft_id != replica.config.id);
+    let others = view
+        .servers()
+        .filter(|row| row.raft_id != replica.config.id);
     for row in others.filter(|row| members.contains(row.raft_id)) {
         let disk = replica.leadership.tasks.pool.disk(row);
         let reported = &mut replica.leadership.health.bad_disks;
@@ -405,7 +479,9 @@ fn leaving(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u
     let running = &replica.leadership.tasks.state.running;
     let ids = members.voters.iter().chain(&members.learners).copied();
     let mut leaving = ids.filter(|id| {
-        let Some(left) = replica.log.view().left_server(*id) else { return false };
+        let Some(left) = replica.log.view().left_server(*id) else {
+            return false;
+        };
         let process = replica.membership.processes.heard(*id, now);
         let is_back = process.is_some_and(|process| left.may_return(process));
         *id != replica.config.id && !is_back
@@ -444,7 +520,10 @@ fn former<'a>(
 /// Registers this server in the catalog, if it is not or has changed. One that has left the cluster
 /// does not.
 fn register(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
-    let is_due = replica.membership.registered_at.is_none_or(|at| now >= at + REGISTER_EVERY);
+    let is_due = replica
+        .membership
+        .registered_at
+        .is_none_or(|at| now >= at + REGISTER_EVERY);
     if !is_due || !replica.log.follows() || replica.membership.is_leaving {
         return;
     }
@@ -452,9 +531,17 @@ fn register(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>
         return;
     }
     replica.membership.registered_at = Some(now);
-    let Some(registration) = &replica.config.own else { return };
+    let Some(registration) = &replica.config.own else {
+        return;
+    };
     for command in registration::own_registration(replica.log.view(), registration) {
-        let work = LeaderWork::Write(command, Write { caller: Caller::Server, ..Write::default() });
+        let work = LeaderWork::Write(
+            command,
+            Write {
+                caller: Caller::Server,
+                ..Write::default()
+            },
+        );
         leader_work::request(replica, RequestId(0), work, None, effects);
     }
 }

@@ -88,7 +88,11 @@ impl Replica {
         let state = ReplicaState {
             log,
             membership: Membership::new(hello),
-            requests: OpenRequests { forwarding: Forwarding::new(process), reads, early },
+            requests: OpenRequests {
+                forwarding: Forwarding::new(process),
+                reads,
+                early,
+            },
             leadership: Leadership::new(leader, Lease::new(clock.election_timeout())),
             clock,
             clock_skew: ClockSkew::default(),
@@ -96,7 +100,10 @@ impl Replica {
             outbox: Outbox::default(),
             config,
         };
-        Ok(Replica { state, is_stopped: false })
+        Ok(Replica {
+            state,
+            is_stopped: false,
+        })
     }
 
     /// Starts with an empty state, for a server that keeps everything in memory.
@@ -104,7 +111,13 @@ impl Replica {
     /// # Errors
     /// If the `raft` crate rejects the configuration.
     pub fn in_memory(config: ReplicaConfig, now: Duration) -> Result<Replica, Fatal> {
-        Replica::new(config, now, RestoredState::default(), HardState::default(), Vec::new())
+        Replica::new(
+            config,
+            now,
+            RestoredState::default(),
+            HardState::default(),
+            Vec::new(),
+        )
     }
 
     /// A random id of this start of the server.
@@ -177,7 +190,12 @@ fn process(
     let now = replica.clock.now();
     match input {
         Input::Message(message) => receive(replica, message, effects)?,
-        Input::Propose(Proposal { request, command, write, origin }) => {
+        Input::Propose(Proposal {
+            request,
+            command,
+            write,
+            origin,
+        }) => {
             let work = LeaderWork::Write(command, write);
             leader_work::request(replica, request, work, origin, effects);
         }
@@ -185,10 +203,16 @@ fn process(
             leader_work::request(replica, request, LeaderWork::Signal(signal), None, effects);
         }
         Input::Read { request, query } => {
-            replica.requests.reads.add(request, query, now + replica.config.leader_wait);
+            replica
+                .requests
+                .reads
+                .add(request, query, now + replica.config.leader_wait);
         }
         Input::HandOver => replica.membership.is_leaving = true,
-        Input::Pool { agents, is_complete } => {
+        Input::Pool {
+            agents,
+            is_complete,
+        } => {
             let pool = &mut replica.leadership.tasks.pool;
             pool.is_complete = is_complete;
             pool.set_members(agents, replica.role.is_leader);
@@ -235,7 +259,9 @@ fn receive(
             if raft.kind.is_vote_request() && members::is_removed(replica, message.from) =>
         {
             let (process, why) = (message.process, Refusal::Removed);
-            replica.outbox.send(message.from, MessageBody::Refuse { process, why });
+            replica
+                .outbox
+                .send(message.from, MessageBody::Refuse { process, why });
         }
         // Only an offer may replace the log.
         MessageBody::Raft(raft) if raft.kind == MessageKind::Snapshot => {}
@@ -250,7 +276,11 @@ fn receive(
         }
         MessageBody::Raft(raft) => {
             let members = replica.log.consensus.members();
-            replica.log.apply.chain_check.receive(message.from, &raft, members)?;
+            replica
+                .log
+                .apply
+                .chain_check
+                .receive(message.from, &raft, members)?;
             replica.leadership.succession.receive(&raft);
             autopilot::record_answer(replica, message.from, &raft);
             if raft.kind == MessageKind::ReadIndex && role::holds_reads(replica) {
@@ -270,7 +300,11 @@ fn receive(
         MessageBody::Request(request) => leader_work::serve(replica, message.from, *request),
         MessageBody::Response(response) => {
             let applied = replica.log.apply.at();
-            effects.extend(replica.requests.receive(replica.clock.now(), applied, *response));
+            effects.extend(
+                replica
+                    .requests
+                    .receive(replica.clock.now(), applied, *response),
+            );
         }
     }
     Ok(())
@@ -294,7 +328,9 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         replica.log.consensus.tick();
     }
     let now = replica.clock.now();
-    replica.requests.tick(now, &replica.log, &mut replica.outbox, effects);
+    replica
+        .requests
+        .tick(now, &replica.log, &mut replica.outbox, effects);
     replica.log.disk.update(now, role::disk_health(replica));
     replica.log.apply.lock_delays.expire(now);
     if replica.role.is_leader {
@@ -311,7 +347,11 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
 fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     let now = replica.clock.now();
     snapshots::install(&mut replica.log, effects)?;
-    replica.log.apply.chain_check.verify(replica.log.apply.hash())?;
+    replica
+        .log
+        .apply
+        .chain_check
+        .verify(replica.log.apply.hash())?;
     propose_queued(replica);
     leader_work::answer_writes(replica, effects);
     loop {
@@ -329,14 +369,20 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
                 replica.role.heard_at = replica.clock.driver_now();
             } else {
                 let through = committed.max(role::registered_through(replica));
-                replica.requests.reads.confirm(now, number, through, replica.role.is_stuck());
+                replica
+                    .requests
+                    .reads
+                    .confirm(now, number, through, replica.role.is_stuck());
             }
         }
         let is_idle = output.committed.is_empty();
         if !is_idle {
             apply_committed(replica, &output.committed, effects)?;
         }
-        replica.requests.reads.answer_ready(replica.log.apply.at(), effects);
+        replica
+            .requests
+            .reads
+            .answer_ready(replica.log.apply.at(), effects);
         let has_changed = role::update_leadership(replica, is_idle, effects);
         leader_work::answer_writes(replica, effects);
         if is_idle && !has_changed {
@@ -347,11 +393,17 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
     if let Some(order) = snapshots::order(&mut replica.log, now, &replica.config, space) {
         effects.push(order);
     }
-    let overdue = replica.requests.forwarding.overdue(now, replica.log.consensus.has_slow_disk());
+    let overdue = replica
+        .requests
+        .forwarding
+        .overdue(now, replica.log.consensus.has_slow_disk());
     role::publish(replica, effects);
     answer_clients(overdue, effects);
     leader_work::forward(replica, effects);
-    replica.outbox.flush((replica.config.id, replica.requests.forwarding.process()), effects);
+    replica.outbox.flush(
+        (replica.config.id, replica.requests.forwarding.process()),
+        effects,
+    );
     Ok(())
 }
 
@@ -370,7 +422,10 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
     if (replica.role.leader, replica.role.term) != leader {
         replica.requests.reads.restart();
     }
-    replica.requests.forwarding.set_leader(now, leader, replica.config.leader_wait);
+    replica
+        .requests
+        .forwarding
+        .set_leader(now, leader, replica.config.leader_wait);
     let may_renew = replica.role.is_leader && replica.leadership.transfer.term != replica.role.term;
     if may_renew && replica.leadership.lease.is_renewal_due(driver_now) {
         let number = replica.requests.reads.next_number();
@@ -404,18 +459,30 @@ fn apply_committed(
             |entry, origin, outcome| match origin
                 .and_then(|origin| replica.requests.forwarding.take(&origin))
             {
-                Some(request) => answers.push(Effect::Reply { request, result: Ok(outcome) }),
+                Some(request) => answers.push(Effect::Reply {
+                    request,
+                    result: Ok(outcome),
+                }),
                 None => replica.leadership.tasks.writes.applied(entry, outcome),
             },
         )?;
     if replica.role.is_leader {
-        replica.leadership.tasks.apply_events(replica.clock.now(), replica.log.view(), &events);
+        replica
+            .leadership
+            .tasks
+            .apply_events(replica.clock.now(), replica.log.view(), &events);
     }
-    effects.push(Effect::Publish(StateUpdate { view: replica.log.view().clone(), events }));
+    effects.push(Effect::Publish(StateUpdate {
+        view: replica.log.view().clone(),
+        events,
+    }));
     effects.append(&mut answers);
     // Writes may have waited for the first entries of this leader.
     propose_queued(replica);
     leader_work::answer_writes(replica, effects);
-    answer_clients(replica.requests.forwarding.applied(replica.log.apply.at()), effects);
+    answer_clients(
+        replica.requests.forwarding.applied(replica.log.apply.at()),
+        effects,
+    );
     Ok(())
 }

@@ -26,10 +26,16 @@ pub(super) fn publish(
         effects.push(Effect::Cluster(tag));
     }
     let cause = (replica.log.consensus.leader() == 0).then(|| cause(replica, members, obstacle));
-    let (is_changed, is_due) =
-        replica.membership.published.changed_no_leader(replica.clock.now(), &cause);
+    let (is_changed, is_due) = replica
+        .membership
+        .published
+        .changed_no_leader(replica.clock.now(), &cause);
     if is_due {
-        effects.extend(cause.clone().map(|cause| Effect::Notice(Notice::NoLeader(cause))));
+        effects.extend(
+            cause
+                .clone()
+                .map(|cause| Effect::Notice(Notice::NoLeader(cause))),
+        );
     }
     if is_changed {
         effects.push(Effect::NoLeader(cause));
@@ -39,7 +45,12 @@ pub(super) fn publish(
 fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) -> NoLeaderCause {
     // An earlier refusal does not matter to a member, unless it was removed.
     let is_refused = members.is_empty() || replica.membership.is_removed;
-    if let Some(why) = replica.membership.refused_by.as_ref().filter(|_| is_refused) {
+    if let Some(why) = replica
+        .membership
+        .refused_by
+        .as_ref()
+        .filter(|_| is_refused)
+    {
         return NoLeaderCause::Refused(why.clone());
     }
     if !members.is_empty() {
@@ -48,17 +59,27 @@ fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) 
     if let Some(obstacle) = obstacle {
         return NoLeaderCause::Obstacle(obstacle);
     }
-    let Some(own_hello) = replica.membership.hello() else { return NoLeaderCause::Electing };
+    let Some(own_hello) = replica.membership.hello() else {
+        return NoLeaderCause::Electing;
+    };
     let expected = own_hello.bootstrap_expect;
-    let others = replica.membership.introduced().filter(|other| !other.is_member);
+    let others = replica
+        .membership
+        .introduced()
+        .filter(|other| !other.is_member);
     if expected == 0 && others.clone().all(|other| other.bootstrap_expect == 0) {
         return NoLeaderCause::NoExpectation;
     }
-    let different = others.clone().filter(|other| other.bootstrap_expect != expected);
+    let different = others
+        .clone()
+        .filter(|other| other.bootstrap_expect != expected);
     let different = different.map(|other| (other.server.name.clone(), other.bootstrap_expect));
     let different: Vec<_> = different.collect();
     if !different.is_empty() {
-        return NoLeaderCause::Expectations { own: expected, others: different };
+        return NoLeaderCause::Expectations {
+            own: expected,
+            others: different,
+        };
     }
     let found = others.map(|other| &other.server).chain([&own_hello.server]);
     let mut found: Vec<String> = found.map(|server| server.name.to_string()).collect();
@@ -87,7 +108,10 @@ fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
     }
     let voters: SortedSet<&u64> = members.voters.iter().chain(&members.old_voters).collect();
     let is_empty = |row: &ServerRow| {
-        replica.membership.newcomers(members).any(|hello| row.conflicts(&hello.server))
+        replica
+            .membership
+            .newcomers(members)
+            .any(|hello| row.conflicts(&hello.server))
     };
     let (mut silent, mut unwritable, mut empty) = (Vec::new(), Vec::new(), Vec::new());
     let mut gossiping = Vec::new();
@@ -107,7 +131,10 @@ fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
             None => silent.push((format!("server {id:x}"), "address unknown".to_owned())),
         }
     }
-    let own_name = replica.membership.hello().map(|hello| hello.server.name.to_string());
+    let own_name = replica
+        .membership
+        .hello()
+        .map(|hello| hello.server.name.to_string());
     let own_name = own_name.unwrap_or_else(|| "this server".to_owned());
     Some(MissingVoters {
         own: own_name,

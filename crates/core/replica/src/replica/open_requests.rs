@@ -64,7 +64,10 @@ impl OpenRequests {
                 }
             }
         }
-        answer_clients(self.forwarding.tick(now, log.consensus.has_slow_disk()), effects);
+        answer_clients(
+            self.forwarding.tick(now, log.consensus.has_slow_disk()),
+            effects,
+        );
     }
 }
 

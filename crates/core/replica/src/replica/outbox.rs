@@ -13,7 +13,12 @@ pub(super) struct Outbox {
 
 impl Outbox {
     pub fn send(&mut self, to: u64, body: MessageBody) {
-        self.messages.push(ServerMessage { from: 0, process: 0, to, body });
+        self.messages.push(ServerMessage {
+            from: 0,
+            process: 0,
+            to,
+            body,
+        });
     }
 
     /// Tells the driver the role, if it has changed.

@@ -16,7 +16,12 @@ use crate::leader::disk_space::DiskSpace;
 /// Publishes the role if it has changed.
 pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let ReplicaState {
-        log: ReplicatedLog { apply, consensus, .. }, leadership, role: before, ..
+        log: ReplicatedLog {
+            apply, consensus, ..
+        },
+        leadership,
+        role: before,
+        ..
     } = &*replica;
     let last_index = consensus.last_index();
     // The state before the start had nothing outside of the log, nor what a leader replaced.
@@ -33,7 +38,11 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         is_member: consensus.members().contains(replica.config.id),
         caught_up,
         term: consensus.term(),
-        lease_until: if is_registered { leadership.lease.until() } else { Duration::ZERO },
+        lease_until: if is_registered {
+            leadership.lease.until()
+        } else {
+            Duration::ZERO
+        },
         committed: consensus.committed(),
         last: last_index,
         snapshot_index: snapshot.map_or(0, |snapshot| snapshot.index),
@@ -50,7 +59,11 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
 /// The last entry with which a new leader registered itself. Earlier states may lack its node, so
 /// that the first reads of a new cluster would find nothing.
 pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
-    if replica.role.is_leader { replica.leadership.tasks.state.registered_through } else { 0 }
+    if replica.role.is_leader {
+        replica.leadership.tasks.state.registered_through
+    } else {
+        0
+    }
 }
 
 /// True while this server is elected, but must not confirm the reads of others. Raft would confirm
@@ -84,16 +97,32 @@ pub(super) fn update_leadership(
         && is_idle
         && !replica.role.is_leader
         && replica.log.applied_own_term()
-        && replica.membership.is_formed(replica.log.view(), replica.log.members())
+        && replica
+            .membership
+            .is_formed(replica.log.view(), replica.log.members())
     {
         replica.role.is_leader = true;
         replica.role.term = replica.log.consensus.term();
-        replica.leadership.succession.begin(replica.clock.now(), replica.role.term);
-        let ReplicatedLog { consensus, apply, .. } = &mut replica.log;
-        let context = LeaderContext { now: replica.clock.now(), consensus, apply };
+        replica
+            .leadership
+            .succession
+            .begin(replica.clock.now(), replica.role.term);
+        let ReplicatedLog {
+            consensus, apply, ..
+        } = &mut replica.log;
+        let context = LeaderContext {
+            now: replica.clock.now(),
+            consensus,
+            apply,
+        };
         replica.leadership.tasks.begin(context, &replica.config);
         members::begin_leading(replica, effects);
-        for OwnRequest { request, work, origin } in replica.requests.forwarding.take_all() {
+        for OwnRequest {
+            request,
+            work,
+            origin,
+        } in replica.requests.forwarding.take_all()
+        {
             leader_work::carry_out(replica, request, work, Some(origin), effects);
         }
         for (from, request) in replica.requests.early.take(replica.clock.now()) {

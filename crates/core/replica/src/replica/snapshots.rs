@@ -31,7 +31,12 @@ pub(super) struct Snapshots {
 
 impl Snapshots {
     pub fn new(compaction: Compaction) -> Snapshots {
-        Snapshots { compaction, ordered: None, offer: None, fetched: None }
+        Snapshots {
+            compaction,
+            ordered: None,
+            offer: None,
+            fetched: None,
+        }
     }
 }
 
@@ -42,7 +47,12 @@ pub(super) fn order(
     config: &ReplicaConfig,
     disk_space: DiskSpace,
 ) -> Option<Effect> {
-    let ReplicatedLog { snapshots, consensus, apply, .. } = log;
+    let ReplicatedLog {
+        snapshots,
+        consensus,
+        apply,
+        ..
+    } = log;
     let index = apply.at();
     // A server that has left and returns does not start from a snapshot without itself.
     if !consensus.members().contains(config.id) {
@@ -50,13 +60,28 @@ pub(super) fn order(
     }
     let is_wanted = consensus.tail().wants_snapshot.get();
     snapshots.compaction.is_restoring = apply.view().restore_progress().is_some();
-    if !snapshots.compaction.due(now, index, config, disk_space, is_wanted) {
+    if !snapshots
+        .compaction
+        .due(now, index, config, disk_space, is_wanted)
+    {
         return None;
     }
-    let (term, members) = (consensus.term_of(index).unwrap_or_default(), consensus.members());
-    snapshots.ordered = Some(SnapshotSource { index, term, members: members.clone() });
+    let (term, members) = (
+        consensus.term_of(index).unwrap_or_default(),
+        consensus.members(),
+    );
+    snapshots.ordered = Some(SnapshotSource {
+        index,
+        term,
+        members: members.clone(),
+    });
     let view = apply.view().clone();
-    Some(Effect::Snapshot(SnapshotOrder { view, index, term, members: members.clone() }))
+    Some(Effect::Snapshot(SnapshotOrder {
+        view,
+        index,
+        term,
+        members: members.clone(),
+    }))
 }
 
 /// The ordered snapshot is durable. Returns the index up to which the log may be dropped.
@@ -66,9 +91,14 @@ pub(super) fn saved(
     (index, bytes): (u64, u64),
     disk_space: DiskSpace,
 ) -> Option<u64> {
-    let snapshot = log.snapshots.ordered.take_if(|ordered| ordered.index == index)?;
+    let snapshot = log
+        .snapshots
+        .ordered
+        .take_if(|ordered| ordered.index == index)?;
     log.consensus.snapshot_saved(snapshot);
-    log.snapshots.compaction.saved(now, index, bytes, disk_space)
+    log.snapshots
+        .compaction
+        .saved(now, index, bytes, disk_space)
 }
 
 /// The leader offers a snapshot, because it has no longer the entries that this server needs.
@@ -79,12 +109,19 @@ pub(super) fn offered(
     offer: SnapshotOffer,
     effects: &mut Vec<Effect>,
 ) {
-    let SnapshotOffer { raft: offer, lock_delays } = offer;
+    let SnapshotOffer {
+        raft: offer,
+        lock_delays,
+    } = offer;
     log.apply.lock_delays.add(now, lock_delays);
     if log.consensus.has_snapshot(&offer) {
         log.consensus.receive(from, offer);
     } else if log.snapshots.offer.is_none() {
-        effects.push(Effect::FetchSnapshot { from, index: offer.index, term: offer.log_term });
+        effects.push(Effect::FetchSnapshot {
+            from,
+            index: offer.index,
+            term: offer.log_term,
+        });
         log.snapshots.offer = Some((from, offer));
     }
 }
@@ -107,11 +144,23 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
         return Ok(());
     }
     let (fetched, offer) = (log.snapshots.fetched.take(), log.snapshots.offer.take());
-    let Some((restored, (from, offer))) = fetched.zip(offer) else { return Ok(()) };
+    let Some((restored, (from, offer))) = fetched.zip(offer) else {
+        return Ok(());
+    };
     if !log.consensus.has_snapshot(&offer) {
-        let RestoredState { store, term, members, snapshot_bytes, .. } = *restored;
+        let RestoredState {
+            store,
+            term,
+            members,
+            snapshot_bytes,
+            ..
+        } = *restored;
         let index = store.at().0;
-        log.consensus.restart(SnapshotSource { index, term, members })?;
+        log.consensus.restart(SnapshotSource {
+            index,
+            term,
+            members,
+        })?;
         log.snapshots = Snapshots::new(Compaction::new(index, snapshot_bytes));
         let lock_delays = std::mem::take(&mut log.apply.lock_delays);
         log.apply = Apply::new(store);

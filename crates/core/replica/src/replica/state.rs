@@ -41,7 +41,16 @@ impl ReplicaState {
     }
 
     pub(super) fn leader_context(&mut self) -> (&mut Leader, LeaderContext<'_>) {
-        let ReplicatedLog { consensus, apply, .. } = &mut self.log;
-        (&mut self.leadership.tasks, LeaderContext { now: self.clock.now(), consensus, apply })
+        let ReplicatedLog {
+            consensus, apply, ..
+        } = &mut self.log;
+        (
+            &mut self.leadership.tasks,
+            LeaderContext {
+                now: self.clock.now(),
+                consensus,
+                apply,
+            },
+        )
     }
 }

@@ -24,7 +24,9 @@ pub(super) struct Succession {
 impl Succession {
     /// Adds the reason to a message that hands over.
     pub fn explain(&self, messages: &mut [ServerMessage]) {
-        let Some(reason) = self.own_reason else { return };
+        let Some(reason) = self.own_reason else {
+            return;
+        };
         for message in messages {
             if let MessageBody::Raft(raft) = &mut message.body
                 && raft.kind == MessageKind::TimeoutNow
@@ -62,11 +64,19 @@ impl Succession {
     pub fn election(&self, now: Duration, own_id: u64, view: &View) -> Election {
         let name = |id| {
             let left = || view.left_server(id).map(|left| &left.server);
-            view.server(id).or_else(left).map(|row| row.name.clone()).unwrap_or_default()
+            view.server(id)
+                .or_else(left)
+                .map(|row| row.name.clone())
+                .unwrap_or_default()
         };
         let (previous, cause, since) = self.elected;
         let age_ms = u64::try_from(now.saturating_sub(since).as_millis()).unwrap_or(u64::MAX);
-        Election { leader: name(own_id), previous: name(previous), age_ms, cause }
+        Election {
+            leader: name(own_id),
+            previous: name(previous),
+            age_ms,
+            cause,
+        }
     }
 }
 
@@ -76,12 +86,26 @@ mod tests {
 
     #[test]
     fn the_reason_of_a_hand_over_counts_only_for_the_next_term() {
-        let raft = RaftMessage { kind: MessageKind::TimeoutNow, term: 4, ..Default::default() };
-        let mut sent =
-            [ServerMessage { from: 1, process: 0, to: 2, body: MessageBody::Raft(raft) }];
+        let raft = RaftMessage {
+            kind: MessageKind::TimeoutNow,
+            term: 4,
+            ..Default::default()
+        };
+        let mut sent = [ServerMessage {
+            from: 1,
+            process: 0,
+            to: 2,
+            body: MessageBody::Raft(raft),
+        }];
         let reason = Some(HandOver::FullDisk);
-        Succession { own_reason: reason, ..Succession::default() }.explain(&mut sent);
-        let MessageBody::Raft(raft) = &sent[0].body else { panic!("not of Raft") };
+        Succession {
+            own_reason: reason,
+            ..Succession::default()
+        }
+        .explain(&mut sent);
+        let MessageBody::Raft(raft) = &sent[0].body else {
+            panic!("not of Raft")
+        };
         for (last_leader, term, cause) in [
             (1, 5, ElectionCause::HandOver(reason)),
             (1, 6, ElectionCause::Silence),

@@ -20,8 +20,11 @@ use crate::{PoolMember, PoolStatus, RaftMessage, RequestId, SnapshotOrder};
 const ROUND: Duration = Duration::from_millis(10);
 
 /// The cluster whose servers have lost their data.
-const OLD: ClusterTag =
-    ClusterTag::Of(ClusterId { id: Uuid::from_u128(99), recoveries: 0, is_temporary: false });
+const OLD: ClusterTag = ClusterTag::Of(ClusterId {
+    id: Uuid::from_u128(99),
+    recoveries: 0,
+    is_temporary: false,
+});
 
 struct Server {
     replica: Replica,
@@ -50,7 +53,9 @@ struct Network {
 
 impl Network {
     fn new(bootstrap_expect: u32) -> Network {
-        let servers = (1..=3).map(|id| (id, Server::new(id, bootstrap_expect))).collect();
+        let servers = (1..=3)
+            .map(|id| (id, Server::new(id, bootstrap_expect)))
+            .collect();
         Network {
             servers,
             now: Duration::ZERO,
@@ -81,12 +86,19 @@ impl Network {
         };
         let others = (1..=3).filter(|other| *other != id);
         let agents = others.map(|other| (name(other), member(other))).collect();
-        self.server(id).inputs.push(Input::Pool { agents, is_complete: false });
+        self.server(id).inputs.push(Input::Pool {
+            agents,
+            is_complete: false,
+        });
     }
 
     /// Each server gets a new connection to every other one.
     fn connect(&mut self) {
-        while self.servers.values().any(|server| server.introduction.is_none()) {
+        while self
+            .servers
+            .values()
+            .any(|server| server.introduction.is_none())
+        {
             self.round();
         }
         for from in 1..=3 {
@@ -107,7 +119,10 @@ impl Network {
     /// Runs until this server counts three voters.
     fn run_until_voters_at(&mut self, id: u64) {
         while self.server(id).replica.members().voters.len() < 3 {
-            assert!(self.now < Duration::from_secs(60), "the cluster does not form");
+            assert!(
+                self.now < Duration::from_secs(60),
+                "the cluster does not form"
+            );
             self.round();
         }
     }
@@ -116,7 +131,10 @@ impl Network {
         self.now += ROUND;
         for id in 1..=3 {
             let (now, server) = (self.now, self.server(id));
-            for effect in server.replica.step(now, 1, std::mem::take(&mut server.inputs)) {
+            for effect in server
+                .replica
+                .step(now, 1, std::mem::take(&mut server.inputs))
+            {
                 self.carry_out(id, effect);
             }
         }
@@ -138,15 +156,23 @@ impl Network {
             }
             Effect::Introduce(message) => self.server(id).introduction = Some(message),
             Effect::Snapshot(order) => {
-                self.server(id).inputs.push(Input::SnapshotSaved { index: order.index, bytes: 1 });
+                self.server(id).inputs.push(Input::SnapshotSaved {
+                    index: order.index,
+                    bytes: 1,
+                });
                 self.server(id).snapshot = Some(order);
             }
             Effect::FetchSnapshot { from, index, .. } => {
                 let order = self.server(from).snapshot.as_ref();
                 let restored = order.filter(|order| order.index == index).map(load);
-                self.server(id).inputs.push(Input::SnapshotFetched(restored));
+                self.server(id)
+                    .inputs
+                    .push(Input::SnapshotFetched(restored));
             }
-            Effect::Reply { request: RequestId(1), result } => {
+            Effect::Reply {
+                request: RequestId(1),
+                result,
+            } => {
                 self.server(id).has_written = result.is_ok();
             }
             Effect::ReadReady { result: Ok(_), .. } => {
@@ -168,7 +194,10 @@ impl Network {
         self.run(1);
         for (id, server) in &self.servers {
             assert!(server.has_written, "server {id} cannot write");
-            assert_eq!(server.replica.view().system().cluster_id, Uuid::from_u128(1));
+            assert_eq!(
+                server.replica.view().system().cluster_id,
+                Uuid::from_u128(1)
+            );
             assert_eq!(server.replica.members().voters.len(), 3);
         }
         assert_eq!(self.hellos, 0);
@@ -187,7 +216,11 @@ impl Server {
         };
         let config = ReplicaConfig {
             id: raft_id,
-            hello: Some(Hello { server, bootstrap_expect, ..Hello::default() }),
+            hello: Some(Hello {
+                server,
+                bootstrap_expect,
+                ..Hello::default()
+            }),
             // The first server that leads chooses the id. Those of one cluster all offer the same.
             first: Some((cluster_id(raft_id, bootstrap_expect), root())),
             snapshot_entries: u64::MAX,
@@ -212,22 +245,37 @@ impl Server {
     }
 
     fn propose(&mut self) {
-        let set = KvSet { key: Key::from("key"), value: bytes::Bytes::new(), flags: 0 };
+        let set = KvSet {
+            key: Key::from("key"),
+            value: bytes::Bytes::new(),
+            flags: 0,
+        };
         let (request, command) = (RequestId(1), Command::Kv(KvCommand::Set(set)));
-        let proposal = Proposal { request, command, write: Source::Http.into(), origin: None };
+        let proposal = Proposal {
+            request,
+            command,
+            write: Source::Http.into(),
+            origin: None,
+        };
         self.inputs.push(Input::Propose(proposal));
     }
 
     fn finish_batch(&mut self) {
         if self.has_batch && !self.is_stalled {
             self.has_batch = false;
-            self.inputs.push(Input::Log(LogEvent::Appended { is_space_low: self.is_space_low }));
+            self.inputs.push(Input::Log(LogEvent::Appended {
+                is_space_low: self.is_space_low,
+            }));
         }
     }
 }
 
 fn cluster_id(raft_id: u64, bootstrap_expect: u32) -> Uuid {
-    Uuid::from_u128(if bootstrap_expect == 1 { raft_id.into() } else { 1 })
+    Uuid::from_u128(if bootstrap_expect == 1 {
+        raft_id.into()
+    } else {
+        1
+    })
 }
 
 fn name(id: u64) -> NodeName {
@@ -236,10 +284,18 @@ fn name(id: u64) -> NodeName {
 
 fn load(order: &SnapshotOrder) -> Box<RestoredState> {
     let (mut records, mut restore) = (Vec::new(), Restore::default());
-    order.view.records().for_each(|record| record.put(&mut records));
+    order
+        .view
+        .records()
+        .for_each(|record| record.put(&mut records));
     restore.load(&records).expect("a snapshot");
     let (store, members) = (restore.finish().expect("complete"), order.members.clone());
-    Box::new(RestoredState { store, term: order.term, members, ..RestoredState::default() })
+    Box::new(RestoredState {
+        store,
+        term: order.term,
+        members,
+        ..RestoredState::default()
+    })
 }
 
 #[test]
@@ -275,8 +331,24 @@ fn a_member_that_named_the_old_cluster_and_missed_the_id_of_the_new_one_returns(
         network.run_until_voters_at(counting);
         network.is_lost = |message| message.from == 2 || message.to == 2;
         network.run(10);
-        assert!(network.server(2).replica.view().system().cluster_id.is_nil());
-        assert!(!network.server(1).replica.view().system().cluster_id.is_nil());
+        assert!(
+            network
+                .server(2)
+                .replica
+                .view()
+                .system()
+                .cluster_id
+                .is_nil()
+        );
+        assert!(
+            !network
+                .server(1)
+                .replica
+                .view()
+                .system()
+                .cluster_id
+                .is_nil()
+        );
         network.is_lost = |_| false;
         if reconnects {
             network.connect();
@@ -311,7 +383,10 @@ fn a_learner_that_named_the_old_cluster_and_lost_the_first_leader_returns() {
 
 #[test]
 fn no_server_answers_a_read_before_its_new_cluster_is_in_standby() {
-    let mut network = Network { asks_for_standby: true, ..Network::new(3) };
+    let mut network = Network {
+        asks_for_standby: true,
+        ..Network::new(3)
+    };
     (1..=3).for_each(|id| network.gossip(id, ClusterTag::Empty));
     network.connect();
     for number in 1..=300 {
@@ -323,7 +398,11 @@ fn no_server_answers_a_read_before_its_new_cluster_is_in_standby() {
     }
     network.run(1);
     for (id, server) in &network.servers {
-        assert_eq!(server.read_modes, [Some(Mode::Withdrawn); 300], "server {id}");
+        assert_eq!(
+            server.read_modes,
+            [Some(Mode::Withdrawn); 300],
+            "server {id}"
+        );
     }
 }
 
@@ -334,11 +413,22 @@ fn servers_of_different_clusters_go_on_ignoring_each_other() {
     network.connect();
     network.run(1);
     let process = network.server(2).replica.process_id();
-    let body = MessageBody::Raft(RaftMessage { term: 9, ..RaftMessage::default() });
-    let heartbeat = ServerMessage { from: 2, process, to: 1, body };
+    let body = MessageBody::Raft(RaftMessage {
+        term: 9,
+        ..RaftMessage::default()
+    });
+    let heartbeat = ServerMessage {
+        from: 2,
+        process,
+        to: 1,
+        body,
+    };
     network.hellos = 0;
     for _ in 0..100 {
-        network.server(1).inputs.push(Input::Message(heartbeat.clone()));
+        network
+            .server(1)
+            .inputs
+            .push(Input::Message(heartbeat.clone()));
         network.round();
     }
     network.run(5);
@@ -347,7 +437,10 @@ fn servers_of_different_clusters_go_on_ignoring_each_other() {
     for (id, Server { replica, .. }) in &network.servers {
         assert_eq!(replica.view().system().cluster_id, cluster_id(*id, 1));
         assert_eq!(replica.members().only(), Some(*id));
-        assert_eq!((replica.state.role.leader, replica.state.role.term), (*id, 1));
+        assert_eq!(
+            (replica.state.role.leader, replica.state.role.term),
+            (*id, 1)
+        );
     }
 }
 
@@ -356,7 +449,9 @@ fn a_leader_with_little_space_hands_over_although_its_last_write_was_slow() {
     let mut network = Network::new(3);
     network.connect();
     network.run(15);
-    let leader = (1..=3).find(|id| network.server(*id).replica.state.role.is_leader).unwrap();
+    let leader = (1..=3)
+        .find(|id| network.server(*id).replica.state.role.is_leader)
+        .unwrap();
     let slow = [leader, 1 + leader % 3];
     for id in slow {
         network.server(id).is_stalled = true;

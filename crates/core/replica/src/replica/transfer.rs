@@ -49,7 +49,11 @@ pub(super) fn request(
         return Some(SignalOutcome::NotFound);
     }
     let until = replica.clock.now() + time_max(replica);
-    replica.leadership.transfer.requested.get_or_insert((to, until));
+    replica
+        .leadership
+        .transfer
+        .requested
+        .get_or_insert((to, until));
     None
 }
 
@@ -61,7 +65,9 @@ pub(super) fn time_max(replica: &ReplicaState) -> Duration {
 /// The server that can take over with the least delay.
 fn successor(replica: &ReplicaState, to: Option<u64>) -> Option<u64> {
     let now = replica.clock.now();
-    best_of(replica, |id| to.is_none_or(|to| to == id) && answers(replica, id, now))
+    best_of(replica, |id| {
+        to.is_none_or(|to| to == id) && answers(replica, id, now)
+    })
 }
 
 /// The successor of a leader with a bad disk, if one is doing better and can be elected.
@@ -125,7 +131,11 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
         }
         until = replica.leadership.transfer.takeover.1;
     }
-    replica.leadership.tasks.writes.set_disk_space(space, now, until);
+    replica
+        .leadership
+        .tasks
+        .writes
+        .set_disk_space(space, now, until);
     // More space may come soon. Other servers would store the write without this one.
     let is_late = space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && is_late && !replica.log.consensus.has_peers() {
@@ -135,8 +145,16 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
 
 /// To be called at each tick of a leader.
 pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
-    replica.leadership.transfer.requested.take_if(|(_, until)| *until <= now);
-    replica.leadership.transfer.delays.tick(&replica.log.consensus);
+    replica
+        .leadership
+        .transfer
+        .requested
+        .take_if(|(_, until)| *until <= now);
+    replica
+        .leadership
+        .transfer
+        .delays
+        .tick(&replica.log.consensus);
     let space = replica.disk_space();
     if space.is_blocked() {
         probe_disks(replica);

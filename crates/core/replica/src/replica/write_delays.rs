@@ -84,7 +84,11 @@ mod tests {
         assert_eq!(run(50, 1, 1), 0, "an idle member is not slow");
         assert_eq!(run(25, 1, 2), 25);
         assert_eq!(run(1, 2, 2), 25);
-        assert_eq!(run(REMEMBERED_TICKS - 1, 3, 3), 25, "one quick write proves little");
+        assert_eq!(
+            run(REMEMBERED_TICKS - 1, 3, 3),
+            25,
+            "one quick write proves little"
+        );
         assert_eq!(run(1, 3, 3), 0);
         assert_eq!(run(25, 3, 4), 25);
         assert_eq!(run(500, 4, 4), 25, "nothing shows that it has recovered");

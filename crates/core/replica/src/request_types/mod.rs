@@ -25,7 +25,10 @@ pub struct RequestId(pub u64);
 
 /// The work of a request to the leader.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
-#[expect(clippy::large_enum_variant, reason = "nearly all are of the large variant")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all are of the large variant"
+)]
 pub enum LeaderWork {
     Write(Command, Write),
     /// Change the data that only the leader holds in memory.
@@ -63,19 +66,34 @@ impl Write {
             source => (source, None),
         };
         let has_note = address.is_some() || !stamp.reason.is_empty();
-        let note = has_note.then(|| Box::new(WriteNote { address, reason: stamp.reason }));
-        Write { caller, note, ..source.into() }
+        let note = has_note.then(|| {
+            Box::new(WriteNote {
+                address,
+                reason: stamp.reason,
+            })
+        });
+        Write {
+            caller,
+            note,
+            ..source.into()
+        }
     }
 
     /// A write of a server itself.
     pub fn of_server() -> Write {
-        Write { caller: Caller::Server, ..Write::default() }
+        Write {
+            caller: Caller::Server,
+            ..Write::default()
+        }
     }
 }
 
 impl From<Source> for Write {
     fn from(source: Source) -> Write {
-        Write { source, ..Write::default() }
+        Write {
+            source,
+            ..Write::default()
+        }
     }
 }
 
@@ -109,10 +127,15 @@ impl From<SentWrite> for Write {
             SentWrite::Server => Source::Server.into(),
             SentWrite::Http => Source::Http.into(),
             SentWrite::Agent => Source::Agent.into(),
-            SentWrite::WithCaller(source, caller) => Write { caller, ..source.into() },
-            SentWrite::WithNote(caller, note) => {
-                Write { caller, note: Some(note), ..Source::Http.into() }
-            }
+            SentWrite::WithCaller(source, caller) => Write {
+                caller,
+                ..source.into()
+            },
+            SentWrite::WithNote(caller, note) => Write {
+                caller,
+                note: Some(note),
+                ..Source::Http.into()
+            },
         }
     }
 }
@@ -140,12 +163,18 @@ pub struct Read {
 impl Read {
     /// A read that any server answers at once.
     pub fn stale(caller: &Caller) -> Read {
-        Read { consistency: Consistency::Stale, ..Read::of(caller) }
+        Read {
+            consistency: Consistency::Stale,
+            ..Read::of(caller)
+        }
     }
 
     /// A read of the newest state.
     pub fn of(caller: &Caller) -> Read {
-        Read { caller: caller.clone(), ..Read::default() }
+        Read {
+            caller: caller.clone(),
+            ..Read::default()
+        }
     }
 }
 

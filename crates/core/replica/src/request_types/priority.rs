@@ -45,7 +45,11 @@ impl Priority {
             Command::System(_) => true,
             _ => false,
         };
-        if is_essential { Priority::Essential } else { Priority::Write }
+        if is_essential {
+            Priority::Essential
+        } else {
+            Priority::Write
+        }
     }
 
     pub fn of_signal(signal: &Signal) -> Priority {
@@ -107,12 +111,28 @@ mod tests {
 
     #[test]
     fn lists_are_refused_first_then_reads_then_watches_then_writes() {
-        let wait = |index| Some(Wait { index: Index(index), max: std::time::Duration::ZERO });
+        let wait = |index| {
+            Some(Wait {
+                index: Index(index),
+                max: std::time::Duration::ZERO,
+            })
+        };
         let read = |query, consistency, wait| {
-            Priority::of_read(&Query::Kv(query), &Read { consistency, wait, ..Read::default() })
+            Priority::of_read(
+                &Query::Kv(query),
+                &Read {
+                    consistency,
+                    wait,
+                    ..Read::default()
+                },
+            )
         };
         let (get, list) = (KvQuery::Get("a".into()), KvQuery::List("a".into()));
-        let set = KvSet { key: "a".into(), value: b"1".to_vec().into(), flags: 0 };
+        let set = KvSet {
+            key: "a".into(),
+            value: b"1".to_vec().into(),
+            flags: 0,
+        };
         let order = [
             read(list.clone(), Consistency::Stale, None),
             read(get.clone(), Consistency::Default, wait(0)),
@@ -128,8 +148,14 @@ mod tests {
 
     #[test]
     fn a_neighbourhood_counts_as_a_list() {
-        let around = Neighbourhood { services: ["web".into()].into(), has_callers: true };
-        let stale = Read { consistency: Consistency::Stale, ..Read::default() };
+        let around = Neighbourhood {
+            services: ["web".into()].into(),
+            has_callers: true,
+        };
+        let stale = Read {
+            consistency: Consistency::Stale,
+            ..Read::default()
+        };
         let query = Catalog::Neighbourhood(around).into();
         assert_eq!(Priority::of_read(&query, &stale), Priority::List);
     }
@@ -138,7 +164,12 @@ mod tests {
     fn renewals_checks_and_deregistrations_are_never_refused() {
         let id = SessionId(uuid::Uuid::nil());
         let (node, service) = (NodeRow::default(), None);
-        let register = Register { node, skip_node_update: false, service, checks: Vec::new() };
+        let register = Register {
+            node,
+            skip_node_update: false,
+            service,
+            checks: Vec::new(),
+        };
         let register = Command::Catalog(CatalogCommand::Register(register.into()));
         let deregister = Command::Catalog(CatalogCommand::Deregister(Deregister::default()));
         assert_eq!(Priority::of_write(&register, Source::Http), Priority::Write);

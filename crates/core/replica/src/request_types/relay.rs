@@ -16,7 +16,11 @@ pub enum Relay {
     /// Return the requests for this node that have no answer.
     Fetch(NodeName),
     /// Keep the answer to the request with this id.
-    Answer { node: NodeName, id: uuid::Uuid, answer: RelayedAnswer },
+    Answer {
+        node: NodeName,
+        id: uuid::Uuid,
+        answer: RelayedAnswer,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
@@ -67,7 +71,11 @@ impl Relay {
 impl RelayedRequest {
     /// The right that the agent's own route needs.
     pub fn need(&self) -> Need<'_> {
-        let access = if self.work.is_write() { Access::Write } else { Access::Read };
+        let access = if self.work.is_write() {
+            Access::Write
+        } else {
+            Access::Read
+        };
         match (&self.work, &self.instance) {
             (NodeWork::LoadBalancers, _) => Resource::Agent.read(&self.node),
             (_, Some((service, _))) => Resource::Service.need(access, service),

@@ -57,7 +57,11 @@ impl CacheSize {
 
 impl CountedAnswer {
     fn new(answer: Answer, cache: Option<Arc<CacheSize>>, own_bytes: usize) -> CountedAnswer {
-        let counted = CountedAnswer { answer, cache, bytes: AtomicUsize::new(0) };
+        let counted = CountedAnswer {
+            answer,
+            cache,
+            bytes: AtomicUsize::new(0),
+        };
         if counted.cache.is_some() {
             let rows_bytes = rows_bytes(&counted.answer.body);
             counted.add_bytes(own_bytes + rows_bytes);
@@ -95,7 +99,9 @@ impl AsRef<CountedAnswer> for CountedAnswer {
 impl Drop for CountedAnswer {
     fn drop(&mut self) {
         if let Some(cache) = &self.cache {
-            cache.0.fetch_sub(self.bytes.load(Ordering::Relaxed), Ordering::Relaxed);
+            cache
+                .0
+                .fetch_sub(self.bytes.load(Ordering::Relaxed), Ordering::Relaxed);
         }
     }
 }
@@ -112,7 +118,11 @@ pub struct AnswerCache<S> {
 
 impl<S> Default for AnswerCache<S> {
     fn default() -> AnswerCache<S> {
-        AnswerCache { answers: Cache::default(), size: Arc::default(), lists: Cache::default() }
+        AnswerCache {
+            answers: Cache::default(),
+            size: Arc::default(),
+            lists: Cache::default(),
+        }
     }
 }
 
@@ -124,13 +134,15 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
 
     fn find(&mut self, key: &(Query, RightsId), index: Index) -> Option<Arc<S>> {
         let is_current = |cached: &S| cached.as_ref().answer().index == index;
-        self.answers.find(key, |cached| is_current(cached).then(|| cached.clone()))
+        self.answers
+            .find(key, |cached| is_current(cached).then(|| cached.clone()))
     }
 
     /// A list that changes between any two reads would only take memory here.
     fn is_repeated(&mut self, prefix: &Key, index: Index) -> bool {
         let last = self.lists.find(prefix, |last| Some(*last));
-        self.lists.insert(prefix.clone(), index, prefix.as_bytes().len() + NAME_BYTES);
+        self.lists
+            .insert(prefix.clone(), index, prefix.as_bytes().len() + NAME_BYTES);
         last == Some(index)
     }
 
@@ -176,7 +188,9 @@ pub(super) fn answer<S: ServerAccess>(
     let (found, size) = server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
     let is_same = |cached: &Arc<S::Shared>| {
         let body = &cached.as_ref().as_ref().answer().body;
-        computed.as_ref().is_none_or(|computed| has_same_rows(body, &computed.body))
+        computed
+            .as_ref()
+            .is_none_or(|computed| has_same_rows(body, &computed.body))
     };
     if let Some(cached) = found.filter(is_same) {
         // The cache may now contain a clone of this query, which needs no compiled filter.
@@ -214,7 +228,11 @@ fn has_same_rows(one: &Body, other: &Body) -> bool {
     let (Body::Kv(KvBody::Rows(one)), Body::Kv(KvBody::Rows(other))) = (one, other) else {
         return false;
     };
-    one.len() == other.len() && one.iter().zip(other).all(|(one, other)| Arc::ptr_eq(one, other))
+    one.len() == other.len()
+        && one
+            .iter()
+            .zip(other)
+            .all(|(one, other)| Arc::ptr_eq(one, other))
 }
 
 /// The approximate size of an answer in bytes, without the rows that it shares with the state.
@@ -244,16 +262,18 @@ pub fn rows_bytes(body: &Body) -> usize {
         CatalogBody::Nodes(rows) => rows.len(),
         CatalogBody::Checks(rows) => rows.len(),
         CatalogBody::Node(node) => node.as_ref().map_or(0, |(_, services)| services.len()),
-        CatalogBody::Services(names) => {
-            names.values().map(|tags| NAME_BYTES / ROW_BYTES + tags.len()).sum()
-        }
+        CatalogBody::Services(names) => names
+            .values()
+            .map(|tags| NAME_BYTES / ROW_BYTES + tags.len())
+            .sum(),
         CatalogBody::Instances(found) => {
             let checks: usize = found.iter().map(|instance| instance.checks.len()).sum();
             checks + found.len() * size_of::<Instance>().div_ceil(ROW_BYTES)
         }
-        CatalogBody::NodeInfos(found) => {
-            found.iter().map(|info| 2 + info.services.len() + info.checks.len()).sum()
-        }
+        CatalogBody::NodeInfos(found) => found
+            .iter()
+            .map(|info| 2 + info.services.len() + info.checks.len())
+            .sum(),
     };
     ROW_BYTES * (1 + rows)
 }

@@ -100,19 +100,43 @@ pub fn authorize<S: ServerAccess>(
 
 /// Answers the query of another server. This may take long.
 pub fn answer_query<S: ServerAccess>(server: &S, query: RemoteQuery) -> ServerMessage {
-    let RemoteQuery { own: own_id, own_process, from, request } = query;
-    let QueryRequest { process, number, at, query, .. } = request;
+    let RemoteQuery {
+        own: own_id,
+        own_process,
+        from,
+        request,
+    } = query;
+    let QueryRequest {
+        process,
+        number,
+        at,
+        query,
+        ..
+    } = request;
     let answer = decode_query(&query).ok().and_then(|(query, caller)| {
         let view = server.view();
         // The other server refuses it by its own state.
         let rights = authorize(server, &view, &caller, &query).ok()?;
         let shared = answer_cache::answer(server, &view, &query, &rights);
         // A cached answer has the position of an earlier state, which had the same rows.
-        let answer = Answer { at: view.at(), ..shared.as_ref().as_ref().answer().clone() };
+        let answer = Answer {
+            at: view.at(),
+            ..shared.as_ref().as_ref().answer().clone()
+        };
         encode_answer(&answer, ANSWER_BYTES_MAX)
     });
-    let body = MessageBody::Answer(QueryResponse { process, number, at, answer });
-    ServerMessage { from: own_id, process: own_process, to: from, body }
+    let body = MessageBody::Answer(QueryResponse {
+        process,
+        number,
+        at,
+        answer,
+    });
+    ServerMessage {
+        from: own_id,
+        process: own_process,
+        to: from,
+        body,
+    }
 }
 
 /// Makes a state visible to readers. If this returns true, call [`announce`] soon, on a thread of
@@ -147,8 +171,14 @@ pub fn announce<S: ServerAccess>(
     mut wake: impl FnMut(S::Waker, Wakeup<S::Shared>),
 ) -> Option<View> {
     let StateUpdate { view, events } = server.with_waiters(Waiters::take_unannounced)?;
-    let changes_rights =
-        |event: &Event| matches!(event, Event::Acl { changes_rights: true } | Event::Reset);
+    let changes_rights = |event: &Event| {
+        matches!(
+            event,
+            Event::Acl {
+                changes_rights: true
+            } | Event::Reset
+        )
+    };
     if server.acl().settings.is_enabled && events.iter().any(changes_rights) {
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
         // A group may have its permissions from a newer state than that of the events.
@@ -161,7 +191,9 @@ pub fn announce<S: ServerAccess>(
         }
     }
     for group in server.with_waiters(|waiters| waiters.affected(&events)) {
-        let change = view.indexes(&group.query).filter(|_| group.query.has_filter());
+        let change = view
+            .indexes(&group.query)
+            .filter(|_| group.query.has_filter());
         let (index, answer) = match change {
             Some(indexes) => (indexes.change, None),
             None => {

@@ -48,7 +48,12 @@ impl RateLimit {
     /// `burst` requests may come at once, at least one. A negative rate is not a limit.
     pub fn new(per_s: f64, burst: f64) -> Option<RateLimit> {
         let burst = burst.max(1.0);
-        (per_s >= 0.0).then_some(RateLimit { per_s, burst, free: burst, at: Duration::ZERO })
+        (per_s >= 0.0).then_some(RateLimit {
+            per_s,
+            burst,
+            free: burst,
+            at: Duration::ZERO,
+        })
     }
 
     /// Counts a request. False if it is above the limit; then it does not use up any of it.
@@ -98,7 +103,8 @@ impl<K: Ord> Shares<K> {
     fn of(&mut self, holder: K, whole: &RateLimit, now: Duration) -> Option<&mut RateLimit> {
         if now >= self.cleaned_at + IDLE_TIME_MAX {
             self.cleaned_at = now;
-            self.by_holder.retain(|_, share| now < share.at + IDLE_TIME_MAX);
+            self.by_holder
+                .retain(|_, share| now < share.at + IDLE_TIME_MAX);
         }
         let count = self.by_holder.len() + usize::from(!self.by_holder.contains_key(&holder));
         let per_s = whole.per_s / f64::from(u16::try_from(count).ok()?);
@@ -126,15 +132,23 @@ impl FairLimit {
         RequestSender { accessor, address }: RequestSender,
         now: Duration,
     ) -> bool {
-        let FairLimit { whole, tokens, addresses } = self;
+        let FairLimit {
+            whole,
+            tokens,
+            addresses,
+        } = self;
         let stand_in = address.filter(|_| accessor.is_none());
-        let shares =
-            [tokens.of((accessor, stand_in), whole, now), addresses.of(address, whole, now)];
+        let shares = [
+            tokens.of((accessor, stand_in), whole, now),
+            addresses.of(address, whole, now),
+        ];
         // A sender that is alone has nobody to borrow from.
         let is_part = |share: &RateLimit| share.per_s < whole.per_s;
         let has_room = |share: &RateLimit| share.free >= 1.0 || !is_part(share);
         let may_borrow = shares.iter().flatten().any(|share| is_part(share))
-            && shares.iter().all(|share| share.as_deref().is_some_and(has_room));
+            && shares
+                .iter()
+                .all(|share| share.as_deref().is_some_and(has_room));
         whole.refill(now);
         let is_within = whole.take(if may_borrow { whole.burst / 2.0 } else { 0.0 });
         for share in shares.into_iter().flatten().filter(|_| is_within) {
@@ -157,9 +171,17 @@ impl RequestLimits {
     pub fn new(mode: LimitMode, reads_per_s: f64, writes_per_s: f64) -> RequestLimits {
         let limit = |per_s| {
             let (tokens, addresses) = Default::default();
-            Some(FairLimit { whole: RateLimit::new(per_s, per_s)?, tokens, addresses })
+            Some(FairLimit {
+                whole: RateLimit::new(per_s, per_s)?,
+                tokens,
+                addresses,
+            })
         };
-        RequestLimits { mode, reads: limit(reads_per_s), writes: limit(writes_per_s) }
+        RequestLimits {
+            mode,
+            reads: limit(reads_per_s),
+            writes: limit(writes_per_s),
+        }
     }
 
     /// Whether there is anything to count.
@@ -169,7 +191,11 @@ impl RequestLimits {
 
     /// Counts a request.
     pub fn check(&mut self, is_write: bool, sender: RequestSender, now: Duration) -> RateVerdict {
-        let limit = if is_write { &mut self.writes } else { &mut self.reads };
+        let limit = if is_write {
+            &mut self.writes
+        } else {
+            &mut self.reads
+        };
         let is_within = limit.as_mut().is_none_or(|limit| limit.allows(sender, now));
         match self.mode {
             LimitMode::Permissive if !is_within => RateVerdict::Exceeded,
@@ -186,7 +212,9 @@ mod tests {
     /// The requests that are allowed when one comes each millisecond.
     fn allowed(limit: &mut RateLimit, from_s: u64, seconds: u64) -> usize {
         let millis = from_s * 1000..(from_s + seconds) * 1000;
-        millis.filter(|at| limit.allows(Duration::from_millis(*at))).count()
+        millis
+            .filter(|at| limit.allows(Duration::from_millis(*at)))
+            .count()
     }
 
     #[test]
@@ -203,12 +231,17 @@ mod tests {
     /// The requests per second that each sender gets of 100, after two seconds. A sender has a
     /// token (0 for none), an address, and the milliseconds between its requests.
     fn rates<const N: usize>(senders: [(u8, u8, u64); N]) -> [u32; N] {
-        let (mut limits, mut counts) =
-            (RequestLimits::new(LimitMode::Enforcing, 100.0, -1.0), [0; N]);
+        let (mut limits, mut counts) = (
+            RequestLimits::new(LimitMode::Enforcing, 100.0, -1.0),
+            [0; N],
+        );
         for ms in 0..22_000 {
             for (&(token, host, pause_ms), count) in senders.iter().zip(&mut counts) {
                 let accessor = (token > 0).then(|| token.to_string());
-                let sender = RequestSender { accessor, address: Some([10, 0, 0, host].into()) };
+                let sender = RequestSender {
+                    accessor,
+                    address: Some([10, 0, 0, host].into()),
+                };
                 let is_within = ms % pause_ms == 0
                     && limits.check(false, sender, Duration::from_millis(ms))
                         == RateVerdict::Within;
@@ -221,12 +254,28 @@ mod tests {
     #[test]
     fn a_flood_of_one_token_or_one_address_leaves_the_others_their_share() {
         assert_eq!(rates([(1, 1, 1)]), [100]);
-        assert_eq!(rates([(1, 1, 1), (2, 1, 50)]), [80, 20], "two tokens at one address");
-        assert_eq!(rates([(1, 1, 1), (1, 2, 50)]), [80, 20], "one token at two addresses");
+        assert_eq!(
+            rates([(1, 1, 1), (2, 1, 50)]),
+            [80, 20],
+            "two tokens at one address"
+        );
+        assert_eq!(
+            rates([(1, 1, 1), (1, 2, 50)]),
+            [80, 20],
+            "one token at two addresses"
+        );
         assert_eq!(rates([(0, 1, 1), (0, 2, 50)]), [80, 20], "no tokens");
         assert_eq!(rates([(1, 1, 1), (2, 2, 5)]), [50, 50], "two floods");
-        assert_eq!(rates([(1, 1, 1), (2, 1, 1), (3, 1, 1), (4, 2, 50)])[3], 20, "many tokens");
-        assert_eq!(rates([(1, 1, 1), (1, 2, 1), (1, 3, 1), (2, 4, 50)])[3], 20, "many addresses");
+        assert_eq!(
+            rates([(1, 1, 1), (2, 1, 1), (3, 1, 1), (4, 2, 50)])[3],
+            20,
+            "many tokens"
+        );
+        assert_eq!(
+            rates([(1, 1, 1), (1, 2, 1), (1, 3, 1), (2, 4, 50)])[3],
+            20,
+            "many addresses"
+        );
     }
 
     #[test]
@@ -238,8 +287,14 @@ mod tests {
         };
         let (within, exceeded) = (RateVerdict::Within, RateVerdict::Exceeded);
         assert_eq!(verdicts(LimitMode::Disabled, false), [within; 3]);
-        assert_eq!(verdicts(LimitMode::Permissive, false), [within, within, exceeded]);
-        assert_eq!(verdicts(LimitMode::Enforcing, false), [within, within, RateVerdict::Refused]);
+        assert_eq!(
+            verdicts(LimitMode::Permissive, false),
+            [within, within, exceeded]
+        );
+        assert_eq!(
+            verdicts(LimitMode::Enforcing, false),
+            [within, within, RateVerdict::Refused]
+        );
         assert_eq!(verdicts(LimitMode::Enforcing, true), [within; 3]);
         assert!(!RequestLimits::new(LimitMode::Enforcing, -1.0, -1.0).is_enabled());
     }

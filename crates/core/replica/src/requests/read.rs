@@ -83,9 +83,10 @@ impl ReadRequest {
             Query::Copies(_) => view.system().level < LEVEL_COPIES,
             Query::Trust
             | Query::Entries(_)
-            | Query::Catalog(CatalogQuery { what: Catalog::Ingress(_), .. }) => {
-                view.system().level < LEVEL_MESH && view.connect().active().is_some()
-            }
+            | Query::Catalog(CatalogQuery {
+                what: Catalog::Ingress(_),
+                ..
+            }) => view.system().level < LEVEL_MESH && view.connect().active().is_some(),
             _ => false,
         };
         if is_too_new && role.caught_up {
@@ -190,7 +191,9 @@ impl ReadRequest {
 
     /// The index and time limit, if this is a blocking query.
     fn wait(&self) -> Option<Wait> {
-        self.read.wait.filter(|wait| wait.index.0 > 0 && self.query.can_wait())
+        self.read
+            .wait
+            .filter(|wait| wait.index.0 > 0 && self.query.can_wait())
     }
 
     fn answer<S: ServerAccess>(&self, server: &S, view: &View) -> Arc<S::Shared> {
@@ -205,7 +208,10 @@ impl ReadRequest {
         view: &View,
         wait: Wait,
     ) -> Option<Arc<S::Shared>> {
-        if view.indexes(&self.query).is_some_and(|indexes| indexes.change <= wait.index) {
+        if view
+            .indexes(&self.query)
+            .is_some_and(|indexes| indexes.change <= wait.index)
+        {
             return None;
         }
         let answer = self.answer(server, view);
@@ -221,7 +227,9 @@ impl ReadRequest {
         waker: S::Waker,
         random: u64,
     ) -> ReadStep<S::Shared> {
-        let Some(wait) = self.wait() else { return self.check(server, &server.view()) };
+        let Some(wait) = self.wait() else {
+            return self.check(server, &server.view());
+        };
         let key = (self.query.clone(), self.rights.clone());
         let (view, ticket) = server.with_waiters(|waiters| {
             let view = server.view();
@@ -243,8 +251,16 @@ impl ReadRequest {
             return ReadStep::Done(Ok(answer));
         }
         self.query.unload();
-        let wait_max = if server.role().is_stuck() { STUCK_WAIT_MAX } else { Duration::MAX };
-        let token_ms = self.rights.expires_ms().unwrap_or(u64::MAX).saturating_sub(wall_ms);
+        let wait_max = if server.role().is_stuck() {
+            STUCK_WAIT_MAX
+        } else {
+            Duration::MAX
+        };
+        let token_ms = self
+            .rights
+            .expires_ms()
+            .unwrap_or(u64::MAX)
+            .saturating_sub(wall_ms);
         let time = wait_time(wait.max.min(wait_max), random).min(Duration::from_millis(token_ms));
         ReadStep::Wait(server.now() + time)
     }

@@ -28,7 +28,10 @@ struct TestServer {
 impl Default for TestServer {
     fn default() -> TestServer {
         let store = Store::default();
-        TestServer { access: LocalServer::new(store.view()), store: RefCell::new(store) }
+        TestServer {
+            access: LocalServer::new(store.view()),
+            store: RefCell::new(store),
+        }
     }
 }
 
@@ -44,31 +47,54 @@ impl TestServer {
     fn leader() -> TestServer {
         let server = TestServer::default();
         let lease_until = Duration::from_secs(3600);
-        server.role.set(Role { is_leader: true, caught_up: true, lease_until, ..Role::default() });
+        server.role.set(Role {
+            is_leader: true,
+            caught_up: true,
+            lease_until,
+            ..Role::default()
+        });
         server
     }
 
     /// Applies a command and publishes the state; true if the change must be announced.
     fn write(&self, command: Command) -> bool {
         let at = LogIndex(self.store.borrow().at().0 + 1);
-        let entry = Entry { at, stamp: Stamp::default(), command };
+        let entry = Entry {
+            at,
+            stamp: Stamp::default(),
+            command,
+        };
         let events = self.store.borrow_mut().apply(&entry).events;
         let view = self.store.borrow().view();
         publish(&self.access, StateUpdate { view, events })
     }
 
     fn register(&self, node: &str, service: &str, port: i64) {
-        let service = ServiceRow { service: service.into(), port, ..ServiceRow::default() };
-        self.write(Command::Catalog(CatalogCommand::Register(Box::new(Register {
-            node: NodeRow { node: node.into(), address: "a".into(), ..NodeRow::default() },
-            skip_node_update: false,
-            service: Some(service),
-            checks: Vec::new(),
-        }))));
+        let service = ServiceRow {
+            service: service.into(),
+            port,
+            ..ServiceRow::default()
+        };
+        self.write(Command::Catalog(CatalogCommand::Register(Box::new(
+            Register {
+                node: NodeRow {
+                    node: node.into(),
+                    address: "a".into(),
+                    ..NodeRow::default()
+                },
+                skip_node_update: false,
+                service: Some(service),
+                checks: Vec::new(),
+            },
+        ))));
     }
 
     fn put(&self, key: &str, bytes: usize) -> bool {
-        let set = KvSet { key: key.into(), value: vec![b'v'; bytes].into(), flags: 0 };
+        let set = KvSet {
+            key: key.into(),
+            value: vec![b'v'; bytes].into(),
+            flags: 0,
+        };
         self.write(Command::Kv(KvCommand::Set(set)))
     }
 
@@ -91,11 +117,20 @@ impl TestServer {
 
     /// Starts a blocking query that waits.
     fn wait(&self, name: &'static str, query: Query, index: u64) -> ReadRequest {
-        let wait = Wait { index: Index(index), max: Duration::from_secs(60) };
-        let read = Read { wait: Some(wait), ..Read::default() };
+        let wait = Wait {
+            index: Index(index),
+            max: Duration::from_secs(60),
+        };
+        let read = Read {
+            wait: Some(wait),
+            ..Read::default()
+        };
         let mut request = ReadRequest::new(query, read);
         assert!(matches!(request.begin(&self.access), ReadStep::Park));
-        assert!(matches!(request.park(&self.access, name, 0), ReadStep::Wait(_)));
+        assert!(matches!(
+            request.park(&self.access, name, 0),
+            ReadStep::Wait(_)
+        ));
         request
     }
 }
@@ -112,19 +147,34 @@ fn get(key: &str) -> Query {
 fn a_default_read_needs_the_lease_and_a_stale_one_a_state_that_caught_up() {
     let server = TestServer::leader();
     let begin = |consistency| {
-        let read = Read { consistency, ..Read::default() };
+        let read = Read {
+            consistency,
+            ..Read::default()
+        };
         ReadRequest::new(get("a"), read).begin(&server.access)
     };
     assert!(matches!(begin(Consistency::Default), ReadStep::Done(Ok(_))));
     let step = begin(Consistency::Consistent);
     let has_query = matches!(step, ReadStep::Confirm(query) if !query.is_empty());
-    assert!(has_query, "another server may lead before this one has applied the entry");
+    assert!(
+        has_query,
+        "another server may lead before this one has applied the entry"
+    );
     let role = server.role();
-    server.role.set(Role { committed: 1, ..role });
-    assert!(matches!(begin(Consistency::Default), ReadStep::Confirm(_)), "entry 1 is not applied");
+    server.role.set(Role {
+        committed: 1,
+        ..role
+    });
+    assert!(
+        matches!(begin(Consistency::Default), ReadStep::Confirm(_)),
+        "entry 1 is not applied"
+    );
     server.role.set(role);
     server.now.set(Duration::from_secs(3600));
-    assert!(matches!(begin(Consistency::Default), ReadStep::Confirm(_)), "the lease is over");
+    assert!(
+        matches!(begin(Consistency::Default), ReadStep::Confirm(_)),
+        "the lease is over"
+    );
     assert!(matches!(begin(Consistency::Stale), ReadStep::Done(Ok(_))));
     server.role.set(Role::default());
     assert!(
@@ -134,12 +184,24 @@ fn a_default_read_needs_the_lease_and_a_stale_one_a_state_that_caught_up() {
     let until = Duration::from_secs(3600) + LEADER_WAIT;
     let step = begin(Consistency::Stale);
     assert!(matches!(step, ReadStep::AwaitCaughtUp(time) if time == until));
-    let read = Read { consistency: Consistency::Stale, ..Read::default() };
+    let read = Read {
+        consistency: Consistency::Stale,
+        ..Read::default()
+    };
     let step = ReadRequest::new(get("a"), read).caught_up(&server.access);
-    assert!(matches!(step, ReadStep::Done(Ok(_))), "without a leader it gets the current state");
-    let read = Read { consistency: Consistency::Stale, ..Read::default() };
+    assert!(
+        matches!(step, ReadStep::Done(Ok(_))),
+        "without a leader it gets the current state"
+    );
+    let read = Read {
+        consistency: Consistency::Stale,
+        ..Read::default()
+    };
     let step = ReadRequest::new(Query::System, read).begin(&server.access);
-    assert!(matches!(step, ReadStep::Done(Ok(_))), "agents need the cluster to connect");
+    assert!(
+        matches!(step, ReadStep::Done(Ok(_))),
+        "agents need the cluster to connect"
+    );
 }
 
 #[test]
@@ -154,8 +216,17 @@ fn a_follower_that_is_far_behind_uses_the_answer_of_the_leader_and_misses_no_cha
         Ok(ConfirmedRead::Answer(bytes.expect("short")))
     };
     let begin = |index| {
-        let wait = Wait { index: Index(index), max: Duration::from_secs(60) };
-        let mut request = ReadRequest::new(get("a"), Read { wait: Some(wait), ..Read::default() });
+        let wait = Wait {
+            index: Index(index),
+            max: Duration::from_secs(60),
+        };
+        let mut request = ReadRequest::new(
+            get("a"),
+            Read {
+                wait: Some(wait),
+                ..Read::default()
+            },
+        );
         let step = request.begin(&follower.access);
         assert!(matches!(step, ReadStep::Confirm(query) if !query.is_empty()));
         request
@@ -164,10 +235,19 @@ fn a_follower_that_is_far_behind_uses_the_answer_of_the_leader_and_misses_no_cha
     assert!(matches!(step, ReadStep::Done(Ok(found)) if found.answer().index == index));
     let damaged = Ok(ConfirmedRead::Answer(Bytes::from_static(b"?")));
     let step = begin(index.0).confirmed(&follower.access, damaged);
-    assert!(matches!(step, ReadStep::Confirm(query) if query.is_empty()), "it answers itself");
+    assert!(
+        matches!(step, ReadStep::Confirm(query) if query.is_empty()),
+        "it answers itself"
+    );
     let mut waiting = begin(index.0);
-    assert!(matches!(waiting.confirmed(&follower.access, answer()), ReadStep::Park));
-    assert!(matches!(waiting.park(&follower.access, "one", 0), ReadStep::Wait(_)));
+    assert!(matches!(
+        waiting.confirmed(&follower.access, answer()),
+        ReadStep::Park
+    ));
+    assert!(matches!(
+        waiting.park(&follower.access, "one", 0),
+        ReadStep::Wait(_)
+    ));
     follower.put("b", 1);
     follower.put("a", 1);
     assert!(follower.woken().is_empty(), "the client has this change");
@@ -179,7 +259,15 @@ fn a_follower_that_is_far_behind_uses_the_answer_of_the_leader_and_misses_no_cha
 fn a_server_whose_disk_stores_nothing_answers_itself_only_if_no_other_can() {
     let server = TestServer::leader();
     server.put("a", 1);
-    let request = |consistency| ReadRequest::new(get("a"), Read { consistency, ..Read::default() });
+    let request = |consistency| {
+        ReadRequest::new(
+            get("a"),
+            Read {
+                consistency,
+                ..Read::default()
+            },
+        )
+    };
     for (disk, leader, answered_at, is_current) in [
         (DiskHealth::Good, 2, 0, true),
         (DiskHealth::Good, 2, 9, false),
@@ -188,16 +276,36 @@ fn a_server_whose_disk_stores_nothing_answers_itself_only_if_no_other_can() {
         (DiskHealth::Full, 2, 0, false),
         (DiskHealth::Full, 0, 9, true),
     ] {
-        let role = Role { disk, leader, answered_at, caught_up: true, ..Role::default() };
+        let role = Role {
+            disk,
+            leader,
+            answered_at,
+            caught_up: true,
+            ..Role::default()
+        };
         server.role.set(role);
-        assert_eq!(current_view(&server.access).is_some(), is_current, "{role:?}");
+        assert_eq!(
+            current_view(&server.access).is_some(),
+            is_current,
+            "{role:?}"
+        );
         let step = request(Consistency::Stale).begin(&server.access);
-        assert_eq!(matches!(step, ReadStep::Done(Ok(_))), is_current, "{role:?}");
+        assert_eq!(
+            matches!(step, ReadStep::Done(Ok(_))),
+            is_current,
+            "{role:?}"
+        );
     }
-    server.role.set(Role { disk: DiskHealth::Full, leader: 2, ..server.role() });
+    server.role.set(Role {
+        disk: DiskHealth::Full,
+        leader: 2,
+        ..server.role()
+    });
     for (consistency, has_answer) in [(Consistency::Stale, true), (Consistency::Default, false)] {
         let step = request(consistency).confirmed(&server.access, Ok(ConfirmedRead::NoAnswer));
-        let ReadStep::Done(result) = step else { panic!("it would wait forever: {step:?}") };
+        let ReadStep::Done(result) = step else {
+            panic!("it would wait forever: {step:?}")
+        };
         let error = (!has_answer).then_some(ClusterError::AnswerTooLong);
         assert_eq!(result.err(), error);
     }
@@ -206,11 +314,23 @@ fn a_server_whose_disk_stores_nothing_answers_itself_only_if_no_other_can() {
 #[test]
 fn a_server_without_data_passes_a_token_to_a_leader_that_can_read_it() {
     let server = TestServer::leader();
-    for (leader_level, caller) in [(LEVEL_FIRST, Caller::Anonymous), (LEVEL_ACL, "secret".into())] {
-        server.role.set(Role { leader: 2, leader_level, ..Role::default() });
-        let read = Read { caller: "secret".into(), ..Read::default() };
+    for (leader_level, caller) in [
+        (LEVEL_FIRST, Caller::Anonymous),
+        (LEVEL_ACL, "secret".into()),
+    ] {
+        server.role.set(Role {
+            leader: 2,
+            leader_level,
+            ..Role::default()
+        });
+        let read = Read {
+            caller: "secret".into(),
+            ..Read::default()
+        };
         let step = ReadRequest::new(get("a"), read).begin(&server.access);
-        let ReadStep::Confirm(sent) = step else { panic!("{step:?}") };
+        let ReadStep::Confirm(sent) = step else {
+            panic!("{step:?}")
+        };
         assert_eq!(sent, encode_query(&get("a"), &caller));
     }
 }
@@ -219,12 +339,21 @@ fn a_server_without_data_passes_a_token_to_a_leader_that_can_read_it() {
 fn no_change_between_the_first_check_and_the_wait_is_missed() {
     let server = TestServer::leader();
     server.put("a", 1);
-    let wait = Wait { index: Index(1), max: Duration::from_secs(60) };
-    let read = Read { wait: Some(wait), ..Read::default() };
+    let wait = Wait {
+        index: Index(1),
+        max: Duration::from_secs(60),
+    };
+    let read = Read {
+        wait: Some(wait),
+        ..Read::default()
+    };
     let mut request = ReadRequest::new(get("a"), read);
     assert!(matches!(request.begin(&server.access), ReadStep::Park));
     assert!(!server.put("a", 2), "nobody waits yet");
-    assert!(matches!(request.park(&server.access, "one", 0), ReadStep::Done(Ok(_))));
+    assert!(matches!(
+        request.park(&server.access, "one", 0),
+        ReadStep::Done(Ok(_))
+    ));
     assert!(server.with_waiters(|waiters| waiters.count() == 0));
 }
 
@@ -246,10 +375,16 @@ fn a_query_with_a_filter_computes_its_answer_itself() {
     server.put("other", 1);
     let filter = Some(Filter::new("Node matches `^n`", &NODE).unwrap());
     let plain = CatalogQuery::from(Catalog::Nodes);
-    let filtered = CatalogQuery { filter: filter.clone(), ..plain.clone() };
+    let filtered = CatalogQuery {
+        filter: filter.clone(),
+        ..plain.clone()
+    };
     server.wait("plain", Query::Catalog(plain), 1);
     server.wait("filtered", Query::Catalog(filtered), 1);
-    assert!(format!("{filter:?}").contains("unloaded"), "a waiting query has no compiled filter");
+    assert!(
+        format!("{filter:?}").contains("unloaded"),
+        "a waiting query has no compiled filter"
+    );
     server.register("n1", "web", 1);
     let mut woken = server.woken();
     woken.sort_unstable();
@@ -260,7 +395,10 @@ fn a_query_with_a_filter_computes_its_answer_itself() {
 fn a_query_whose_time_is_over_gets_the_current_answer() {
     let server = TestServer::leader();
     let mut request = server.wait("one", get("a"), 1);
-    assert!(matches!(request.woken(&server.access, None), ReadStep::Done(Ok(_))));
+    assert!(matches!(
+        request.woken(&server.access, None),
+        ReadStep::Done(Ok(_))
+    ));
     assert!(server.with_waiters(|waiters| waiters.count() == 0));
 }
 
@@ -270,7 +408,10 @@ fn an_answer_is_reused_until_its_index_changes() {
     server.register("n", "web", 1);
     let first = server.ask(&of("web"));
     server.register("n", "other", 1);
-    assert!(Arc::ptr_eq(&first, &server.ask(&of("web"))), "another service changed");
+    assert!(
+        Arc::ptr_eq(&first, &server.ask(&of("web"))),
+        "another service changed"
+    );
     server.register("n", "web", 2);
     let second = server.ask(&of("web"));
     assert!(!Arc::ptr_eq(&first, &second));
@@ -285,10 +426,17 @@ fn a_list_is_reused_until_one_of_its_rows_changes() {
         server.put(key, 5000);
     }
     server.ask(&list);
-    assert_eq!(server.answers.borrow().bytes(), 0, "it is read for the first time");
+    assert_eq!(
+        server.answers.borrow().bytes(),
+        0,
+        "it is read for the first time"
+    );
     let first = server.ask(&list);
     server.put("b/1", 1);
-    assert!(Arc::ptr_eq(&first, &server.ask(&list)), "another prefix changed");
+    assert!(
+        Arc::ptr_eq(&first, &server.ask(&list)),
+        "another prefix changed"
+    );
     server.put("a/2", 5001);
     let second = server.ask(&list);
     assert!(!Arc::ptr_eq(&first, &second));
@@ -312,7 +460,10 @@ fn a_list_that_is_small_or_huge_is_not_cached() {
 fn an_answer_sorted_by_distance_is_not_cached() {
     let server = TestServer::default();
     server.register("n", "web", 1);
-    let query = CatalogQuery { near: Some("n".into()), ..Catalog::Nodes.into() };
+    let query = CatalogQuery {
+        near: Some("n".into()),
+        ..Catalog::Nodes.into()
+    };
     let query = Query::Catalog(query);
     let first = server.ask(&query);
     assert!(!Arc::ptr_eq(&first, &server.ask(&query)));
@@ -323,7 +474,9 @@ fn the_cache_is_limited_in_bytes_and_in_number() {
     let server = TestServer::default();
     server.register("n", "web", 1);
     for n in 0..40 {
-        server.ask(&of(&format!("s{n}"))).add_bytes(ANSWERS_BYTES_MAX / 10);
+        server
+            .ask(&of(&format!("s{n}")))
+            .add_bytes(ANSWERS_BYTES_MAX / 10);
     }
     assert!(server.answers.borrow().bytes() < ANSWERS_BYTES_MAX * 11 / 10 + (64 << 10));
     for n in 0..ANSWERS_MAX * 2 {
@@ -341,7 +494,10 @@ fn the_size_of_the_cache_includes_the_queries() {
         server.ask(&of(&format!("{n}{}", "x".repeat(name_bytes))));
     }
     let kept = server.cached_answers();
-    assert!(kept * name_bytes <= ANSWERS_BYTES_MAX + name_bytes, "{kept} names are held");
+    assert!(
+        kept * name_bytes <= ANSWERS_BYTES_MAX + name_bytes,
+        "{kept} names are held"
+    );
 }
 
 #[test]
@@ -366,7 +522,13 @@ fn the_cache_contains_no_compiled_filters() {
     server.register("n", "web", 1);
     let filtered = || {
         let filter = Filter::new("Node matches `^n`", &NODE).unwrap();
-        (filter.clone(), CatalogQuery { filter: Some(filter), ..Catalog::Nodes.into() })
+        (
+            filter.clone(),
+            CatalogQuery {
+                filter: Some(filter),
+                ..Catalog::Nodes.into()
+            },
+        )
     };
     let (_, query) = filtered();
     server.ask(&Query::Catalog(query));
@@ -389,13 +551,20 @@ fn an_older_state_does_not_change_what_a_group_waits_for() {
     assert!(server.put("a/c", 2), "published, but not announced yet");
     other.leave(&server.access);
     server.write(Command::Kv(KvCommand::DeleteTree("a/b/".into())));
-    server.write(Command::System(SystemCommand::ReapOldest { through: Index(9), most: 9 }));
+    server.write(Command::System(SystemCommand::ReapOldest {
+        through: Index(9),
+        most: 9,
+    }));
     let list = Query::Kv(KvQuery::List("a/b/".into()));
     let index = server.ask(&list).answer().index;
     server.wait("one", list, index.0);
     assert_eq!(server.woken(), []);
     server.put("a/c/3", 1);
-    assert_eq!(server.woken(), [("one", true)], "an empty list wakes for its neighbours");
+    assert_eq!(
+        server.woken(),
+        [("one", true)],
+        "an empty list wakes for its neighbours"
+    );
 }
 
 #[test]

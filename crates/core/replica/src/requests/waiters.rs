@@ -117,9 +117,15 @@ impl<W> Waiters<W> {
         };
         self.next += 1;
         let number = self.next;
-        self.groups.get_mut(&group)?.waiting.insert(number, (index, waiter));
+        self.groups
+            .get_mut(&group)?
+            .waiting
+            .insert(number, (index, waiter));
         self.waiting += 1;
-        Some(Ticket { group, waiter: number })
+        Some(Ticket {
+            group,
+            waiter: number,
+        })
     }
 
     /// Removes a waiting query; none if it was already woken.
@@ -136,7 +142,10 @@ impl<W> Waiters<W> {
     /// Removes all waiting queries.
     pub fn take_all(&mut self) -> Vec<W> {
         let groups: Vec<u64> = self.groups.keys().copied().collect();
-        groups.into_iter().flat_map(|number| self.take(number)).collect()
+        groups
+            .into_iter()
+            .flat_map(|number| self.take(number))
+            .collect()
     }
 
     /// Removes all queries of a group.
@@ -203,7 +212,11 @@ impl<W> Waiters<W> {
         for number in self.affected_numbers(events) {
             if let Some(Group { query, rights, .. }) = self.groups.get(&number) {
                 let (query, rights) = (query.clone(), rights.clone());
-                touched.push(AffectedGroup { group: number, query, rights });
+                touched.push(AffectedGroup {
+                    group: number,
+                    query,
+                    rights,
+                });
             }
         }
         touched
@@ -212,7 +225,9 @@ impl<W> Waiters<W> {
     /// Removes the queries of a group that wait for an index below this one. The others continue to
     /// wait, for the topics of this state.
     pub fn take_due(&mut self, view: &View, touched: &AffectedGroup, index: Index) -> Vec<W> {
-        let Some(group) = self.groups.get_mut(&touched.group) else { return Vec::new() };
+        let Some(group) = self.groups.get_mut(&touched.group) else {
+            return Vec::new();
+        };
         let due: Vec<W> = group
             .waiting
             .extract_if(.., |_, (wanted, _)| index > *wanted)
@@ -272,23 +287,39 @@ impl<W> Waiters<W> {
         self.by_query.insert(with_accessor(key.clone()), number);
         let (query, rights) = key;
         let topics_at = view.at();
-        let group = Group { bytes, query, rights, topics, topics_at, waiting: BTreeMap::new() };
+        let group = Group {
+            bytes,
+            query,
+            rights,
+            topics,
+            topics_at,
+            waiting: BTreeMap::new(),
+        };
         self.groups.insert(number, group);
         Some(number)
     }
 
     fn drop_group(&mut self, number: u64) {
-        let Some(group) = self.groups.remove(&number) else { return };
+        let Some(group) = self.groups.remove(&number) else {
+            return;
+        };
         self.query_bytes -= group.bytes;
         self.remove_topics(number, &group.topics);
-        self.by_query.remove(&with_accessor((group.query, group.rights)));
+        self.by_query
+            .remove(&with_accessor((group.query, group.rights)));
     }
 
     fn add_topics(&mut self, number: u64, topics: &[Topic]) {
         for topic in topics {
-            self.by_topic.entry(topic.clone()).or_default().insert(number);
+            self.by_topic
+                .entry(topic.clone())
+                .or_default()
+                .insert(number);
             if let Topic::KvPrefix(prefix) = topic {
-                *self.prefix_lengths.entry(prefix.as_bytes().len()).or_default() += 1;
+                *self
+                    .prefix_lengths
+                    .entry(prefix.as_bytes().len())
+                    .or_default() += 1;
             }
         }
     }
@@ -344,7 +375,11 @@ mod tests {
         /// Applies a command and returns how many queries it woke.
         fn apply(&mut self, command: Command) -> usize {
             let at = LogIndex(self.store.at().0 + 1);
-            let applied = self.store.apply(&Entry { at, stamp: Stamp::default(), command });
+            let applied = self.store.apply(&Entry {
+                at,
+                stamp: Stamp::default(),
+                command,
+            });
             let mut woken = 0;
             let view = self.store.view();
             for group in self.waiters.affected(&applied.events) {
@@ -366,13 +401,24 @@ mod tests {
     }
 
     fn put(key: &str) -> Command {
-        Command::Kv(KvCommand::Set(KvSet { key: key.into(), value: vec![].into(), flags: 0 }))
+        Command::Kv(KvCommand::Set(KvSet {
+            key: key.into(),
+            value: vec![].into(),
+            flags: 0,
+        }))
     }
 
     fn register(node: &str, service: &str) -> Command {
-        let row = ServiceRow { service: service.into(), ..ServiceRow::default() };
+        let row = ServiceRow {
+            service: service.into(),
+            ..ServiceRow::default()
+        };
         Command::Catalog(CatalogCommand::Register(Box::new(Register {
-            node: NodeRow { node: node.into(), address: "a".into(), ..NodeRow::default() },
+            node: NodeRow {
+                node: node.into(),
+                address: "a".into(),
+                ..NodeRow::default()
+            },
             skip_node_update: false,
             service: (!service.is_empty()).then_some(row),
             checks: Vec::new(),
@@ -381,7 +427,10 @@ mod tests {
 
     fn deregister(node: &str) -> Command {
         let node = node.into();
-        Command::Catalog(CatalogCommand::Deregister(Deregister { node, ..Deregister::default() }))
+        Command::Catalog(CatalogCommand::Deregister(Deregister {
+            node,
+            ..Deregister::default()
+        }))
     }
 
     #[test]
@@ -391,7 +440,10 @@ mod tests {
         let World { store, mut waiters } = world;
         let change = |key: &str| StateUpdate {
             view: store.view(),
-            events: vec![Event::Kv { key: key.into(), removed: false }],
+            events: vec![Event::Kv {
+                key: key.into(),
+                removed: false,
+            }],
         };
         assert!(!waiters.published(change("b")));
         for key in ["a", "b"] {
@@ -414,7 +466,10 @@ mod tests {
         };
         let tickets: Vec<_> = (0..).map_while(&mut register).collect();
         assert!((WAITING_BYTES_MAX / name_bytes).abs_diff(tickets.len()) < 10);
-        assert!(register(0).is_some(), "an identical query needs no more memory");
+        assert!(
+            register(0).is_some(),
+            "an identical query needs no more memory"
+        );
         for ticket in tickets {
             waiters.leave(ticket);
         }
@@ -425,13 +480,27 @@ mod tests {
     fn an_empty_list_wakes_when_a_neighbouring_key_changes() {
         let separator = b"/".to_vec();
         let prefix = || "config/app,default/".into();
-        for query in [KvQuery::List(prefix()), KvQuery::Keys { prefix: prefix(), separator }] {
+        for query in [
+            KvQuery::List(prefix()),
+            KvQuery::Keys {
+                prefix: prefix(),
+                separator,
+            },
+        ] {
             let mut world = World::default();
             assert_eq!(world.apply(put("config/app/data")), 0);
             assert_eq!(world.apply(put("other")), 0);
             world.wait(Query::Kv(query.clone()), 0);
-            assert_eq!(world.apply(put("other/more")), 0, "no neighbour of {query:?}");
-            assert_eq!(world.apply(put("config/app/data2")), 1, "a written neighbour of {query:?}");
+            assert_eq!(
+                world.apply(put("other/more")),
+                0,
+                "no neighbour of {query:?}"
+            );
+            assert_eq!(
+                world.apply(put("config/app/data2")),
+                1,
+                "a written neighbour of {query:?}"
+            );
             world.wait(Query::Kv(query.clone()), 0);
             let delete = Command::Kv(KvCommand::Delete("config/app/data".into()));
             assert_eq!(world.apply(delete), 1, "a deleted neighbour of {query:?}");
@@ -456,11 +525,16 @@ mod tests {
         world.apply(put("a/c"));
         world.wait(Query::Kv(KvQuery::List("a/b/".into())), 3);
         assert_eq!(world.apply(put("a/c/2")), 0);
-        assert_eq!(world.apply(Command::Kv(KvCommand::DeleteTree("a/b".into()))), 0);
-        world.apply(Command::System(tribune_state::system::SystemCommand::ReapOldest {
-            through: Index(9),
-            most: u32::MAX,
-        }));
+        assert_eq!(
+            world.apply(Command::Kv(KvCommand::DeleteTree("a/b".into()))),
+            0
+        );
+        world.apply(Command::System(
+            tribune_state::system::SystemCommand::ReapOldest {
+                through: Index(9),
+                most: u32::MAX,
+            },
+        ));
         assert_eq!(world.apply(put("a/c/3")), 1);
     }
 
@@ -470,11 +544,19 @@ mod tests {
         let absent = || Query::Catalog(CatalogQuery::service("none".into()));
         world.apply(register("n1", "web"));
         world.wait(absent(), 0);
-        assert_eq!(world.apply(register("n1", "db")), 1, "no service was ever removed");
+        assert_eq!(
+            world.apply(register("n1", "db")),
+            1,
+            "no service was ever removed"
+        );
         world.apply(deregister("n1"));
         world.wait(absent(), 0);
         assert_eq!(world.apply(register("n1", "web")), 0);
-        assert_eq!(world.apply(deregister("n1")), 1, "the last instance of another is removed");
+        assert_eq!(
+            world.apply(deregister("n1")),
+            1,
+            "the last instance of another is removed"
+        );
         world.wait(absent(), 0);
         assert_eq!(world.apply(register("n1", "none")), 1);
         let node = Query::Catalog(Catalog::Node("n2".into()).into());
@@ -504,7 +586,11 @@ mod tests {
         world.wait(info(1), 0);
         assert_eq!(world.apply(session(2)), 0);
         world.wait(info(9), 0);
-        assert_eq!(world.apply(session(3)), 1, "only the reader of the one that does not exist");
+        assert_eq!(
+            world.apply(session(3)),
+            1,
+            "only the reader of the one that does not exist"
+        );
         let destroy = SessionCommand::Destroy(SessionId(uuid::Uuid::from_u128(1)));
         assert_eq!(world.apply(Command::Session(destroy)), 1);
     }

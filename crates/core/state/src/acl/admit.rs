@@ -46,7 +46,11 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
             None => return Ok(Some(Outcome::Flag(true))),
         },
         Command::Catalog(command) => {
-            let refusal = CatalogWrite { tables: view.catalog(), rights }.command(command)?;
+            let refusal = CatalogWrite {
+                tables: view.catalog(),
+                rights,
+            }
+            .command(command)?;
             return Ok(refusal.map(Outcome::Refused));
         }
         Command::Txn(txn) => {
@@ -85,7 +89,11 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
             if id.eq_ignore_ascii_case(rights.accessor()) =>
         {
             // Whoever has logged in may log out.
-            if view.acl().get(AclKind::Token, id).is_none_or(|row| row.method().is_empty()) {
+            if view
+                .acl()
+                .get(AclKind::Token, id)
+                .is_none_or(|row| row.method().is_empty())
+            {
                 rights.require(Acl.write(""))?;
                 let why = "Deletion of the request's own token is not permitted".to_owned();
                 return Ok(Some(Outcome::Refused(Refusal::Acl(why))));
@@ -115,9 +123,16 @@ pub(crate) fn refused_ops(
     rights: &Rights,
     ops: &[TxnOp],
 ) -> Option<Box<TxnOutcome>> {
-    let errors: Vec<_> =
-        op_denials(tables, rights, ops).iter().map(|(at, why)| (*at, why.to_string())).collect();
-    (!errors.is_empty()).then(|| Box::new(TxnOutcome { errors, ..TxnOutcome::default() }))
+    let errors: Vec<_> = op_denials(tables, rights, ops)
+        .iter()
+        .map(|(at, why)| (*at, why.to_string()))
+        .collect();
+    (!errors.is_empty()).then(|| {
+        Box::new(TxnOutcome {
+            errors,
+            ..TxnOutcome::default()
+        })
+    })
 }
 
 /// The operations of a transaction that are not allowed, by their number.
@@ -184,12 +199,29 @@ impl CatalogWrite<'_> {
     }
 
     fn register(&self, register: &Register) -> Result<Option<Refusal>, Denial> {
-        let Register { node: row, service, checks, skip_node_update } = register;
+        let Register {
+            node: row,
+            service,
+            checks,
+            skip_node_update,
+        } = register;
         let node = &row.node;
-        service.iter().try_for_each(|service| self.service(node, service))?;
+        service
+            .iter()
+            .try_for_each(|service| self.service(node, service))?;
         let stays = |old: &NodeRow| {
-            let NodeRow { create_index, modify_index, .. } = *old;
-            *skip_node_update || *old == NodeRow { create_index, modify_index, ..row.clone() }
+            let NodeRow {
+                create_index,
+                modify_index,
+                ..
+            } = *old;
+            *skip_node_update
+                || *old
+                    == NodeRow {
+                        create_index,
+                        modify_index,
+                        ..row.clone()
+                    }
         };
         let is_node_only = service.is_none() && checks.is_empty();
         if is_node_only || !self.tables.node(node).is_some_and(|old| stays(old)) {
@@ -201,8 +233,9 @@ impl CatalogWrite<'_> {
             return Ok(Some(why));
         }
         for check in checks {
-            let with_service =
-                service.as_ref().is_some_and(|row| service_id_of(row) == check.service_id);
+            let with_service = service
+                .as_ref()
+                .is_some_and(|row| service_id_of(row) == check.service_id);
             self.check(node, check, with_service)?;
         }
         Ok(None)
@@ -211,7 +244,11 @@ impl CatalogWrite<'_> {
     /// The right for a node suffices to remove all that is on it.
     fn deregister(
         &self,
-        Deregister { node, service_id, check_id }: &Deregister,
+        Deregister {
+            node,
+            service_id,
+            check_id,
+        }: &Deregister,
     ) -> Result<Option<Refusal>, Denial> {
         let node = self.tables.node(node).map_or(node, |row| &row.node);
         let service = service_id.as_ref().filter(|id| !id.is_empty());
@@ -230,7 +267,10 @@ impl CatalogWrite<'_> {
         };
         let of_node = || self.rights.require(Node.write(node));
         match owner {
-            Ok(id) => self.owner(node, id).or_else(|why| of_node().or(Err(why))).map(|()| None),
+            Ok(id) => self
+                .owner(node, id)
+                .or_else(|why| of_node().or(Err(why)))
+                .map(|()| None),
             Err(why) => Ok((!self.rights.allows(Node.write(node))).then_some(Refusal::Acl(why))),
         }
     }
@@ -238,8 +278,11 @@ impl CatalogWrite<'_> {
     /// A registration replaces the node of its name in any case, and the node of its id.
     fn node(&self, row: &NodeRow) -> Result<(), Denial> {
         self.rights.require(Node.write(&row.node))?;
-        let replaced =
-            self.tables.node(&row.node).into_iter().chain(self.tables.node_by_id(&row.id));
+        let replaced = self
+            .tables
+            .node(&row.node)
+            .into_iter()
+            .chain(self.tables.node_by_id(&row.id));
         replaced
             .filter(|old| old.node != row.node)
             .try_for_each(|old| self.rights.require(Node.write(&old.node)))
@@ -247,9 +290,13 @@ impl CatalogWrite<'_> {
 
     fn service(&self, node: &NodeName, row: &ServiceRow) -> Result<(), Denial> {
         may_write_service(self.rights, row)?;
-        let old =
-            self.tables.service(node, &service_id_of(row)).filter(|old| old.service != row.service);
-        old.map_or(Ok(()), |old| self.rights.require(Service.write(&old.service)))
+        let old = self
+            .tables
+            .service(node, &service_id_of(row))
+            .filter(|old| old.service != row.service);
+        old.map_or(Ok(()), |old| {
+            self.rights.require(Service.write(&old.service))
+        })
     }
 
     /// `with_service` is true if the same write has the check's service, and the right for it.
@@ -260,7 +307,9 @@ impl CatalogWrite<'_> {
         if [SERF_HEALTH, NODE_MAINTENANCE_CHECK].contains(&check_id_of(row).as_str()) {
             self.owner(node, &ServiceId::default())?;
         }
-        if let Some(id) = check_id_of(row).as_str().strip_prefix(SERVICE_MAINTENANCE_CHECK)
+        if let Some(id) = check_id_of(row)
+            .as_str()
+            .strip_prefix(SERVICE_MAINTENANCE_CHECK)
             && id != row.service_id.as_str()
         {
             self.owner(node, &id.into())?;
@@ -274,9 +323,11 @@ impl CatalogWrite<'_> {
 
     /// The right for an instance; without one, for the node.
     fn owner(&self, node: &NodeName, id: &ServiceId) -> Result<(), Denial> {
-        self.rights.require(match self.tables.service(node, id).filter(|_| !id.is_empty()) {
-            Some(row) => Service.write(&row.service),
-            None => Node.write(self.tables.node(node).map_or(node, |row| &row.node)),
-        })
+        self.rights.require(
+            match self.tables.service(node, id).filter(|_| !id.is_empty()) {
+                Some(row) => Service.write(&row.service),
+                None => Node.write(self.tables.node(node).map_or(node, |row| &row.node)),
+            },
+        )
     }
 }

@@ -30,7 +30,10 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             List::Nodes | List::Checks => &[all(Service), all(Node)],
         },
         Query::Feed(query) => {
-            return query.topics.iter().try_for_each(|it| may_ask(settings, rights, &it.query()));
+            return query
+                .topics
+                .iter()
+                .try_for_each(|it| may_ask(settings, rights, &it.query()));
         }
         Query::History(query) => return may_ask_history(settings, rights, query),
         Query::Push(query) => match &**query {

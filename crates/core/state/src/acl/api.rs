@@ -31,8 +31,11 @@ macro_rules! row {
 /// The rules are not parsed yet.
 impl From<wire::Policy> for AclRow {
     fn from(sent: wire::Policy) -> AclRow {
-        let policy =
-            PolicyDetails { text: sent.rules, rules: [].into(), datacenters: sent.datacenters };
+        let policy = PolicyDetails {
+            text: sent.rules,
+            rules: [].into(),
+            datacenters: sent.datacenters,
+        };
         row!(sent, sent.id, sent.name, Details::Policy(policy))
     }
 }
@@ -40,7 +43,11 @@ impl From<wire::Policy> for AclRow {
 impl From<wire::Role> for AclRow {
     fn from(sent: wire::Role) -> AclRow {
         let wire::Role {
-            policies, service_identities, node_identities, templated_policies, ..
+            policies,
+            service_identities,
+            node_identities,
+            templated_policies,
+            ..
         } = sent;
         let given = wire::Token {
             policies,
@@ -85,21 +92,35 @@ impl From<wire::AuthMethod> for AclRow {
 
 impl From<wire::BindingRule> for AclRow {
     fn from(sent: wire::BindingRule) -> AclRow {
-        let wire::BindingRule { auth_method: method, selector, bind_type, bind_name, .. } = sent;
+        let wire::BindingRule {
+            auth_method: method,
+            selector,
+            bind_type,
+            bind_name,
+            ..
+        } = sent;
         let variable = sent.bind_vars.map(|variables| variables.name);
-        let rule = BindingDetails { method, selector, bind_type, bind_name, variable };
+        let rule = BindingDetails {
+            method,
+            selector,
+            bind_type,
+            bind_name,
+            variable,
+        };
         row!(sent, sent.id, String::new(), Details::BindingRule(rule))
     }
 }
 
 fn grants(sent: wire::Token) -> Vec<Grant> {
     let link = |kind| move |wire::Link { id, name }| Grant::Link { kind, id, name };
-    let service = |wire::ServiceIdentity { service_name: name, datacenters }| Grant::Service {
-        name,
-        datacenters,
-    };
-    let node =
-        |wire::NodeIdentity { node_name: name, datacenter }| Grant::Node { name, datacenter };
+    let service = |wire::ServiceIdentity {
+                       service_name: name,
+                       datacenters,
+                   }| Grant::Service { name, datacenters };
+    let node = |wire::NodeIdentity {
+                    node_name: name,
+                    datacenter,
+                }| Grant::Node { name, datacenter };
     let template = |sent: wire::TemplatedPolicy| Grant::Template {
         template: sent.template_name,
         name: sent.template_variables.map(|variables| variables.name),
@@ -118,24 +139,38 @@ fn with_grants(grants: Vec<Grant>) -> wire::Token {
     let mut all = wire::Token::default();
     for grant in grants {
         match grant {
-            Grant::Link { kind: AclKind::Role, id, name } => {
-                all.roles.push(wire::Link { id, name })
-            }
+            Grant::Link {
+                kind: AclKind::Role,
+                id,
+                name,
+            } => all.roles.push(wire::Link { id, name }),
             Grant::Link { id, name, .. } => all.policies.push(wire::Link { id, name }),
-            Grant::Service { name: service_name, datacenters } => {
-                all.service_identities.push(wire::ServiceIdentity { service_name, datacenters })
-            }
-            Grant::Node { name: node_name, datacenter } => {
-                all.node_identities.push(wire::NodeIdentity { node_name, datacenter })
-            }
-            Grant::Template { template, name, datacenters } => {
-                all.templated_policies.push(wire::TemplatedPolicy {
-                    template_id: Template::named(&template).map(Template::id).unwrap_or_default(),
-                    template_name: template,
-                    template_variables: name.map(|name| wire::Variables { name }),
-                    datacenters,
-                })
-            }
+            Grant::Service {
+                name: service_name,
+                datacenters,
+            } => all.service_identities.push(wire::ServiceIdentity {
+                service_name,
+                datacenters,
+            }),
+            Grant::Node {
+                name: node_name,
+                datacenter,
+            } => all.node_identities.push(wire::NodeIdentity {
+                node_name,
+                datacenter,
+            }),
+            Grant::Template {
+                template,
+                name,
+                datacenters,
+            } => all.templated_policies.push(wire::TemplatedPolicy {
+                template_id: Template::named(&template)
+                    .map(Template::id)
+                    .unwrap_or_default(),
+                template_name: template,
+                template_variables: name.map(|name| wire::Variables { name }),
+                datacenters,
+            }),
         }
     }
     all
@@ -160,7 +195,8 @@ fn content_hash(row: &AclRow) -> Base64 {
 
 /// A token as the API has it. None for other rows.
 pub fn wire_token(row: &AclRow) -> Option<wire::Token> {
-    row.token().map(|token| with_details(row, token.clone(), content_hash(row)))
+    row.token()
+        .map(|token| with_details(row, token.clone(), content_hash(row)))
 }
 
 fn with_details(row: &AclRow, token: TokenDetails, hash: Base64) -> wire::Token {
@@ -171,7 +207,10 @@ fn with_details(row: &AclRow, token: TokenDetails, hash: Base64) -> wire::Token 
         description: row.description.clone(),
         local: token.is_local,
         auth_method: token.method,
-        expiration_time: token.expires_ms.map(GoTime::from_unix_ms).unwrap_or_default(),
+        expiration_time: token
+            .expires_ms
+            .map(GoTime::from_unix_ms)
+            .unwrap_or_default(),
         create_time: GoTime::from_unix_ms(token.created_ms),
         hash,
         create_index: row.create_index.0,
@@ -184,9 +223,19 @@ impl From<&AclRow> for Value {
     fn from(row: &AclRow) -> Value {
         let (create_index, modify_index, hash) =
             (row.create_index.0, row.modify_index.0, content_hash(row));
-        let AclRow { id, name, description, details, .. } = row.clone();
+        let AclRow {
+            id,
+            name,
+            description,
+            details,
+            ..
+        } = row.clone();
         match details {
-            Details::Policy(PolicyDetails { text: rules, datacenters, .. }) => {
+            Details::Policy(PolicyDetails {
+                text: rules,
+                datacenters,
+                ..
+            }) => {
                 json!(wire::Policy {
                     id,
                     name,

@@ -44,8 +44,10 @@ impl Authorizer {
         let mut merged = SortedMap::new();
         for NamedRules { name, rules } in policies {
             for rule in rules.iter() {
-                let (key, value) =
-                    ((rule.resource, &rule.name, rule.is_prefix), (rule.access, name));
+                let (key, value) = (
+                    (rule.resource, &rule.name, rule.is_prefix),
+                    (rule.access, name),
+                );
                 let known = merged.entry(key).or_insert(value);
                 *known = value.max(*known);
             }
@@ -58,15 +60,34 @@ impl Authorizer {
                 _ => continue,
             };
             for resource in implied {
-                merged.entry((*resource, name, is_prefix)).or_insert((access, source));
+                merged
+                    .entry((*resource, name, is_prefix))
+                    .or_insert((access, source));
             }
         }
-        let mut all = Authorizer { allows_by_default, exact: Vec::new(), prefixes: Vec::new() };
+        let mut all = Authorizer {
+            allows_by_default,
+            exact: Vec::new(),
+            prefixes: Vec::new(),
+        };
         for ((resource, name, is_prefix), (access, source)) in merged {
-            let rule = Rule { resource, is_prefix, name: name.clone(), access };
+            let rule = Rule {
+                resource,
+                is_prefix,
+                name: name.clone(),
+                access,
+            };
             let parent = all.longest_prefix(rule.need());
-            let list = if is_prefix { &mut all.prefixes } else { &mut all.exact };
-            list.push(CompiledRule { rule, source: source.clone(), parent });
+            let list = if is_prefix {
+                &mut all.prefixes
+            } else {
+                &mut all.exact
+            };
+            list.push(CompiledRule {
+                rule,
+                source: source.clone(),
+                parent,
+            });
         }
         all
     }
@@ -79,7 +100,9 @@ impl Authorizer {
     pub fn allows_any(&self, resource: Resource, access: Access) -> bool {
         let need = resource.need(access, "").and_below();
         self.grants(self.matching(need), need)
-            || self.below(need).any(|found| found.rule.access.includes(access))
+            || self
+                .below(need)
+                .any(|found| found.rule.access.includes(access))
     }
 
     /// The rule that decides, or the one that is missing.
@@ -93,8 +116,10 @@ impl Authorizer {
 
     /// The fewest rules that allow these uses as far as this authorizer does, and nothing else.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
-        let inner =
-            used.iter().filter(|rule| rule.is_prefix).flat_map(|rule| self.below(rule.need()));
+        let inner = used
+            .iter()
+            .filter(|rule| rule.is_prefix)
+            .flat_map(|rule| self.below(rule.need()));
         // Each place has a rule that names it, and the uses of exactly that place.
         let mut places: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
         for rule in used {
@@ -121,13 +146,23 @@ impl Authorizer {
             covering_uses.extend(uses);
             covering_rules.retain(|rule| covers(rule, place));
             let is_granted = |access: &Access| {
-                let need = Need { access: *access, ..place.need() };
+                let need = Need {
+                    access: *access,
+                    ..place.need()
+                };
                 self.grants(self.matching(need), need)
             };
             let wanted = covering_uses.iter().map(|rule| rule.access);
             let access = wanted.filter(is_granted).max().unwrap_or(Access::Deny);
-            if access != covering_rules.last().map_or(Access::Deny, |rule| rule.access) {
-                let rule = Rule { access, ..place.clone() };
+            if access
+                != covering_rules
+                    .last()
+                    .map_or(Access::Deny, |rule| rule.access)
+            {
+                let rule = Rule {
+                    access,
+                    ..place.clone()
+                };
                 covering_rules.push(rule.clone());
                 rules.push(rule);
             }
@@ -138,7 +173,8 @@ impl Authorizer {
     /// Its approximate memory.
     pub fn bytes(&self) -> usize {
         let all = self.exact.iter().chain(&self.prefixes);
-        all.map(|found| size_of_val(found) + found.rule.name.len()).sum()
+        all.map(|found| size_of_val(found) + found.rule.name.len())
+            .sum()
     }
 
     fn grants(&self, found: Option<&CompiledRule>, need: Need<'_>) -> bool {
@@ -154,11 +190,16 @@ impl Authorizer {
         if !need.is_prefix || !self.grants(found, need) {
             return found;
         }
-        self.below(need).find(|inner| !inner.rule.access.includes(need.access)).or(found)
+        self.below(need)
+            .find(|inner| !inner.rule.access.includes(need.access))
+            .or(found)
     }
 
     fn matching(&self, need: Need<'_>) -> Option<&CompiledRule> {
-        match self.exact.binary_search_by(|found| found.key().cmp(&(need.resource, need.name))) {
+        match self
+            .exact
+            .binary_search_by(|found| found.key().cmp(&(need.resource, need.name)))
+        {
             Ok(at) if !need.is_prefix => self.exact.get(at),
             _ => self.prefixes.get(self.longest_prefix(need)?),
         }
@@ -170,7 +211,10 @@ impl Authorizer {
             .partition_point(|found| found.key() <= (resource, name))
             .checked_sub(1)?;
         loop {
-            let found = self.prefixes.get(at).filter(|found| found.rule.resource == resource)?;
+            let found = self
+                .prefixes
+                .get(at)
+                .filter(|found| found.rule.resource == resource)?;
             if name.starts_with(found.rule.name.as_bytes()) {
                 return Some(at);
             }
@@ -180,12 +224,15 @@ impl Authorizer {
 
     /// The rules whose names begin with that of `need`.
     fn below(&self, Need { resource, name, .. }: Need<'_>) -> impl Iterator<Item = &CompiledRule> {
-        [&self.exact, &self.prefixes].into_iter().flat_map(move |list| {
-            let from =
-                list.iter().skip(list.partition_point(|found| found.key() < (resource, name)));
-            from.take_while(move |found| {
-                found.key().0 == resource && found.key().1.starts_with(name)
+        [&self.exact, &self.prefixes]
+            .into_iter()
+            .flat_map(move |list| {
+                let from = list
+                    .iter()
+                    .skip(list.partition_point(|found| found.key() < (resource, name)));
+                from.take_while(move |found| {
+                    found.key().0 == resource && found.key().1.starts_with(name)
+                })
             })
-        })
     }
 }

@@ -19,7 +19,11 @@ impl Caller {
     /// This one, or another if it has no token.
     #[must_use]
     pub fn or(&self, other: &Caller) -> Caller {
-        if self.is_anonymous() { other.clone() } else { self.clone() }
+        if self.is_anonymous() {
+            other.clone()
+        } else {
+            self.clone()
+        }
     }
 
     pub fn is_anonymous(&self) -> bool {
@@ -28,7 +32,11 @@ impl Caller {
 
     /// The secret; empty without a token.
     pub fn expose(&self) -> &str {
-        if let Caller::Token(secret) = self { secret.expose() } else { "" }
+        if let Caller::Token(secret) = self {
+            secret.expose()
+        } else {
+            ""
+        }
     }
 
     /// Identifies it in a file, without its secret.
@@ -39,13 +47,21 @@ impl Caller {
     /// What the claim of a client agent counts as.
     #[must_use]
     pub fn of_client_agent(self) -> Caller {
-        if self == Caller::Server { Caller::Anonymous } else { self }
+        if self == Caller::Server {
+            Caller::Anonymous
+        } else {
+            self
+        }
     }
 }
 
 impl From<&str> for Caller {
     fn from(secret: &str) -> Caller {
-        if secret.is_empty() { Caller::Anonymous } else { Caller::Token(secret.into()) }
+        if secret.is_empty() {
+            Caller::Anonymous
+        } else {
+            Caller::Token(secret.into())
+        }
     }
 }
 

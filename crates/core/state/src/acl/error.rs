@@ -28,7 +28,10 @@ pub(super) enum AclWriteError {
         "Invalid {noun}: invalid Name. Only alphanumeric characters,{} '-' and '_' are allowed",
         if *.allows_slash { " a single '/'," } else { "" }
     )]
-    NameInvalid { noun: &'static str, allows_slash: bool },
+    NameInvalid {
+        noun: &'static str,
+        allows_slash: bool,
+    },
     #[error("Invalid {noun}: names that begin with 'builtin/' are reserved")]
     NameReserved { noun: &'static str },
     #[error("Invalid {noun}: A {noun} with Name {name:?} already exists")]

@@ -25,11 +25,15 @@ pub enum AclQuery {
 pub(crate) fn answer(tables: &AclTables, query: &AclQuery, rights: &Rights) -> (Index, Body) {
     let (kind, rows) = match query {
         AclQuery::OwnRules => {
-            return (tables.index(), Body::Rules(rights.token().map(|token| token.rules.clone())));
+            return (
+                tables.index(),
+                Body::Rules(rights.token().map(|token| token.rules.clone())),
+            );
         }
-        AclQuery::OwnToken => {
-            (&AclKind::Token, Vec::from_iter(tables.get(AclKind::Token, rights.accessor())))
-        }
+        AclQuery::OwnToken => (
+            &AclKind::Token,
+            Vec::from_iter(tables.get(AclKind::Token, rights.accessor())),
+        ),
         AclQuery::Get(kind, id) => (kind, Vec::from_iter(tables.get(*kind, id))),
         AclQuery::Named(kind, name) => (kind, Vec::from_iter(tables.named(*kind, name))),
         AclQuery::List(kind) => (kind, tables.list(*kind).collect()),
@@ -43,7 +47,15 @@ pub(crate) fn answer(tables: &AclTables, query: &AclQuery, rights: &Rights) -> (
         }
         shown.push(row);
     }
-    (tables.indexes.changed.get(kind).copied().unwrap_or_default(), Body::Acl(shown))
+    (
+        tables
+            .indexes
+            .changed
+            .get(kind)
+            .copied()
+            .unwrap_or_default(),
+        Body::Acl(shown),
+    )
 }
 
 /// The sum of the first bytes of the texts that most rows have, to bring these into the cache.
@@ -63,8 +75,13 @@ pub(super) fn with_names(tables: &AclTables, row: &AclRow) -> AclRow {
     let mut row = row.clone();
     if let Some(grants) = row.grants_mut() {
         grants.retain_mut(|grant| {
-            let Grant::Link { kind, id, name } = grant else { return true };
-            tables.get(*kind, id).map(|linked| name.clone_from(&linked.name)).is_some()
+            let Grant::Link { kind, id, name } = grant else {
+                return true;
+            };
+            tables
+                .get(*kind, id)
+                .map(|linked| name.clone_from(&linked.name))
+                .is_some()
         });
     }
     row

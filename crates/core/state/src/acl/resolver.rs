@@ -30,7 +30,10 @@ pub struct Resolver {
 
 impl Resolver {
     pub fn new(settings: AclSettings) -> Resolver {
-        Resolver { settings, ..Resolver::default() }
+        Resolver {
+            settings,
+            ..Resolver::default()
+        }
     }
 
     /// The permissions of a caller in a state. `wall_ms` is called only for a token that expires.
@@ -48,42 +51,68 @@ impl Resolver {
         }
         let tokens = || self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
         let index = view.acl().index();
-        let kept = tokens().find(caller, |(at, rights)| (*at == index).then(|| rights.clone()));
+        let kept = tokens().find(caller, |(at, rights)| {
+            (*at == index).then(|| rights.clone())
+        });
         let rights = match kept {
             Some(rights) => rights,
             None => {
                 let rights = self.compile(caller, self.rules(view.acl(), caller)?);
-                tokens().insert(caller.clone(), (index, rights.clone()), Self::bytes(&rights));
+                tokens().insert(
+                    caller.clone(),
+                    (index, rights.clone()),
+                    Self::bytes(&rights),
+                );
                 rights
             }
         };
         let has_expired = rights.expires_ms().is_some_and(|at_ms| at_ms <= wall_ms());
-        if has_expired { Err(Denial::UnknownToken) } else { Ok(rights) }
+        if has_expired {
+            Err(Denial::UnknownToken)
+        } else {
+            Ok(rights)
+        }
     }
 
     fn unknown(&self, tables: &AclTables) -> Denial {
         let is_new =
             tables.indexes.bootstrap.0 == 0 && self.settings.initial_management.is_anonymous();
-        if is_new { Denial::NotBootstrapped } else { Denial::UnknownToken }
+        if is_new {
+            Denial::NotBootstrapped
+        } else {
+            Denial::UnknownToken
+        }
     }
 
     /// True if permissions from an earlier state are the same in this one.
     pub fn still_hold(&self, view: &View, rights: &Rights, wall_ms: u64) -> bool {
         let now = |token: &TokenRights| self.rights(view, &token.caller, || wall_ms);
-        rights.token().is_none_or(|token| now(token).as_ref() == Ok(rights))
+        rights
+            .token()
+            .is_none_or(|token| now(token).as_ref() == Ok(rights))
     }
 
     /// The permissions on this agent's own data, from the rules that a server has sent.
     pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Rights {
         let allows_by_default = !self.settings.denies_by_default;
         let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
-        self.compile(caller, TokenRules { allows_by_default, ..rules })
+        self.compile(
+            caller,
+            TokenRules {
+                allows_by_default,
+                ..rules
+            },
+        )
     }
 
     /// The permissions that these rules give.
     pub fn compile(&self, caller: &Caller, rules: TokenRules) -> Rights {
         let digest = digest(&(&rules.policies, rules.allows_by_default));
-        let all = || self.authorizers.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = || {
+            self.authorizers
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
         let kept = all().find(&digest, |kept| Some(kept.clone()));
         let authorizer = kept.unwrap_or_else(|| {
             let new = Arc::new(Authorizer::new(&rules.policies, rules.allows_by_default));
@@ -91,12 +120,20 @@ impl Resolver {
             new
         });
         let (caller, usage) = (caller.clone(), self.usage.clone());
-        Rights::Of(Arc::new(TokenRights { caller, rules, digest, authorizer, usage }))
+        Rights::Of(Arc::new(TokenRights {
+            caller,
+            rules,
+            digest,
+            authorizer,
+            usage,
+        }))
     }
 
     /// The memory that permissions may keep in use.
     pub fn bytes(rights: &Rights) -> usize {
-        let Some(token) = rights.token() else { return ENTRY_BYTES };
+        let Some(token) = rights.token() else {
+            return ENTRY_BYTES;
+        };
         let rules = token
             .rules
             .policies
@@ -109,11 +146,20 @@ impl Resolver {
     /// token.
     pub fn for_peer(&self, level: Level, caller: &Caller) -> Caller {
         let is_closed = self.settings.is_enabled && self.settings.denies_by_default;
-        if is_closed || level >= LEVEL_ACL { caller.clone() } else { Caller::Anonymous }
+        if is_closed || level >= LEVEL_ACL {
+            caller.clone()
+        } else {
+            Caller::Anonymous
+        }
     }
 
     fn rules(&self, tables: &AclTables, caller: &Caller) -> Result<TokenRules, Denial> {
-        let AclSettings { datacenter, denies_by_default, initial_management, .. } = &self.settings;
+        let AclSettings {
+            datacenter,
+            denies_by_default,
+            initial_management,
+            ..
+        } = &self.settings;
         let none = TokenRules::none(!denies_by_default);
         let row = match caller {
             Caller::Token(secret) => tables.token(secret),
@@ -124,9 +170,10 @@ impl Resolver {
             None if caller.is_anonymous() => Ok(none),
             None if tables.is_initialized() => Err(self.unknown(tables)),
             // The leader is about to write the first tokens, or has access control off.
-            None if caller == initial_management => {
-                Ok(TokenRules { policies: vec![templates::management()], ..none })
-            }
+            None if caller == initial_management => Ok(TokenRules {
+                policies: vec![templates::management()],
+                ..none
+            }),
             None if *denies_by_default => Err(self.unknown(tables)),
             None => Ok(none),
         }

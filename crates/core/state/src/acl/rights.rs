@@ -25,12 +25,14 @@ pub enum Rights {
 impl Rights {
     /// Decides for one row of many.
     pub fn allows(&self, need: Need<'_>) -> bool {
-        self.token().is_none_or(|token| token.authorizer.allows(need))
+        self.token()
+            .is_none_or(|token| token.authorizer.allows(need))
     }
 
     /// True if it allows this for at least one name.
     pub fn allows_any(&self, resource: Resource, access: Access) -> bool {
-        self.token().is_none_or(|token| token.authorizer.allows_any(resource, access))
+        self.token()
+            .is_none_or(|token| token.authorizer.allows_any(resource, access))
     }
 
     /// Decides for a request, and counts the right as used.
@@ -54,13 +56,19 @@ impl Rights {
 
     /// The rule that decides, or the one that is missing.
     pub fn reason(&self, need: Need<'_>) -> String {
-        self.token().map(|token| token.authorizer.reason(need)).unwrap_or_default()
+        self.token()
+            .map(|token| token.authorizer.reason(need))
+            .unwrap_or_default()
     }
 
     /// The refusal for a permission that is missing.
     pub fn denial(&self, need: Need<'_>) -> Denial {
         let (accessor, reason) = (self.accessor().to_owned(), self.reason(need));
-        Denial::Missing(Box::new(MissingRight { accessor, need: need.rule(), reason }))
+        Denial::Missing(Box::new(MissingRight {
+            accessor,
+            need: need.rule(),
+            reason,
+        }))
     }
 
     /// The accessor of the token; empty without one.
@@ -85,12 +93,17 @@ impl Rights {
 
     /// True if no instance of any service is hidden from them.
     pub fn reads_catalog(&self) -> bool {
-        [Resource::Service, Resource::Node].iter().all(|all| self.allows(all.read("").and_below()))
+        [Resource::Service, Resource::Node]
+            .iter()
+            .all(|all| self.allows(all.read("").and_below()))
     }
 
     /// Equal for equal permissions. As the key of a cache, it keeps no compiled rules in memory.
     pub fn id(&self) -> RightsId {
-        RightsId(self.token().map(|token| (token.digest, token.caller.is_anonymous())))
+        RightsId(
+            self.token()
+                .map(|token| (token.digest, token.caller.is_anonymous())),
+        )
     }
 
     /// The same number for equal permissions; 0 only if they need no token.
@@ -102,7 +115,11 @@ impl Rights {
     }
 
     pub(super) fn token(&self) -> Option<&TokenRights> {
-        if let Rights::Of(token) = self { Some(token) } else { None }
+        if let Rights::Of(token) = self {
+            Some(token)
+        } else {
+            None
+        }
     }
 }
 
@@ -125,13 +142,21 @@ const UNCHECKED: &str = "unchecked";
 impl TokenRules {
     /// For `down_policy = "deny"`.
     pub fn unchecked() -> TokenRules {
-        TokenRules { accessor: UNCHECKED.to_owned(), ..TokenRules::none(false) }
+        TokenRules {
+            accessor: UNCHECKED.to_owned(),
+            ..TokenRules::none(false)
+        }
     }
 
     /// The rules of an anonymous token without policies.
     pub fn none(allows_by_default: bool) -> TokenRules {
         let accessor = ANONYMOUS_ID.to_owned();
-        TokenRules { accessor, expires_ms: None, policies: Vec::new(), allows_by_default }
+        TokenRules {
+            accessor,
+            expires_ms: None,
+            policies: Vec::new(),
+            allows_by_default,
+        }
     }
 }
 
@@ -196,8 +221,17 @@ pub struct MissingRight {
 impl MissingRight {
     /// `'key:read' on "a"`
     pub fn permission(&self) -> String {
-        let Rule { resource, access, name, .. } = &self.need;
-        let on = if name.is_empty() { String::new() } else { format!(" on {name:?}") };
+        let Rule {
+            resource,
+            access,
+            name,
+            ..
+        } = &self.need;
+        let on = if name.is_empty() {
+            String::new()
+        } else {
+            format!(" on {name:?}")
+        };
         format!("'{resource}:{access}'{on}")
     }
 }
@@ -212,9 +246,15 @@ impl fmt::Display for MissingRight {
                  implicitly when a request does not specify a token."
             ),
             UNCHECKED => {
-                write!(out, "no server can confirm {permission}, and acl.down_policy is deny")
+                write!(
+                    out,
+                    "no server can confirm {permission}, and acl.down_policy is deny"
+                )
             }
-            id => write!(out, "token with AccessorID '{id}' lacks permission {permission}"),
+            id => write!(
+                out,
+                "token with AccessorID '{id}' lacks permission {permission}"
+            ),
         }
     }
 }

@@ -20,7 +20,10 @@ pub struct RowFilter<'a> {
 
 impl<'a> RowFilter<'a> {
     pub fn new(rights: &'a Rights) -> Self {
-        RowFilter { rights, has_hidden: Cell::new(false) }
+        RowFilter {
+            rights,
+            has_hidden: Cell::new(false),
+        }
     }
 
     pub fn shows(&self, resource: Resource, name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
@@ -86,6 +89,9 @@ impl<'a> RowFilter<'a> {
     /// True if rows were left out, and the caller has a token.
     pub fn is_filtered(&self) -> bool {
         self.has_hidden.get()
-            && self.rights.token().is_some_and(|token| !token.caller.is_anonymous())
+            && self
+                .rights
+                .token()
+                .is_some_and(|token| !token.caller.is_anonymous())
     }
 }

@@ -27,8 +27,13 @@ pub enum AclKind {
 }
 
 impl AclKind {
-    pub const ALL: [AclKind; 5] =
-        [Self::Policy, Self::Role, Self::Method, Self::BindingRule, Self::Token];
+    pub const ALL: [AclKind; 5] = [
+        Self::Policy,
+        Self::Role,
+        Self::Method,
+        Self::BindingRule,
+        Self::Token,
+    ];
 
     pub fn noun(self) -> &'static str {
         match self {
@@ -55,7 +60,14 @@ pub struct AclRow {
 impl AclRow {
     pub fn new(id: &str, details: Details) -> AclRow {
         let (name, description, create_index, modify_index) = Default::default();
-        AclRow { id: id.to_owned(), name, description, details, create_index, modify_index }
+        AclRow {
+            id: id.to_owned(),
+            name,
+            description,
+            details,
+            create_index,
+            modify_index,
+        }
     }
 
     pub fn kind(&self) -> AclKind {
@@ -69,19 +81,26 @@ impl AclRow {
     }
 
     pub fn token(&self) -> Option<&TokenDetails> {
-        if let Details::Token(token) = &self.details { Some(token) } else { None }
+        if let Details::Token(token) = &self.details {
+            Some(token)
+        } else {
+            None
+        }
     }
 
     /// True for the rows that the primary owns. Auth methods and their rules are local.
     pub fn is_global(&self) -> bool {
-        self.token().map_or(self.kind() <= AclKind::Role, |token| !token.is_local)
+        self.token()
+            .map_or(self.kind() <= AclKind::Role, |token| !token.is_local)
     }
 
     /// True if they differ only in their indexes, and in the order and the names of their grants.
     pub fn has_content_of(&self, other: &AclRow) -> bool {
         let content = |row: &AclRow| {
             let mut row = row.as_stored();
-            row.grants_mut().into_iter().for_each(|grants| grants.order());
+            row.grants_mut()
+                .into_iter()
+                .for_each(|grants| grants.order());
             row
         };
         content(self) == content(other)
@@ -90,7 +109,11 @@ impl AclRow {
     /// The row without indexes, and without the names in its links.
     #[must_use]
     pub fn as_stored(&self) -> AclRow {
-        let mut row = AclRow { create_index: Index(0), modify_index: Index(0), ..self.clone() };
+        let mut row = AclRow {
+            create_index: Index(0),
+            modify_index: Index(0),
+            ..self.clone()
+        };
         for grant in row.grants_mut().into_iter().flatten() {
             if let Grant::Link { name, .. } = grant {
                 name.clear();
@@ -100,7 +123,9 @@ impl AclRow {
     }
 
     pub fn has_expired(&self, wall_ms: u64) -> bool {
-        self.token().and_then(|token| token.expires_ms).is_some_and(|at_ms| at_ms <= wall_ms)
+        self.token()
+            .and_then(|token| token.expires_ms)
+            .is_some_and(|at_ms| at_ms <= wall_ms)
     }
 
     /// What a token or role has been given.
@@ -217,9 +242,11 @@ impl Grant {
             Grant::Node { name, datacenter } => {
                 (templates::NODE, name, std::slice::from_ref(datacenter))
             }
-            Grant::Template { template, name, datacenters } => {
-                (template, name.as_deref().unwrap_or_default(), datacenters)
-            }
+            Grant::Template {
+                template,
+                name,
+                datacenters,
+            } => (template, name.as_deref().unwrap_or_default(), datacenters),
         })
     }
 }

@@ -37,17 +37,27 @@ impl Resource {
     };
 
     pub fn parse(text: &str) -> Option<Resource> {
-        Resource::ALL.into_iter().find(|resource| resource.to_string() == text)
+        Resource::ALL
+            .into_iter()
+            .find(|resource| resource.to_string() == text)
     }
 
     /// False for those that exist once.
     pub fn has_names(self) -> bool {
-        !matches!(self, Self::Acl | Self::Keyring | Self::Operator | Self::Mesh | Self::Peering)
+        !matches!(
+            self,
+            Self::Acl | Self::Keyring | Self::Operator | Self::Mesh | Self::Peering
+        )
     }
 
     pub fn need(self, access: Access, name: &(impl AsRef<[u8]> + ?Sized)) -> Need<'_> {
         let name = if self.has_names() { name.as_ref() } else { &[] };
-        Need { resource: self, access, name, is_prefix: false }
+        Need {
+            resource: self,
+            access,
+            name,
+            is_prefix: false,
+        }
     }
 
     pub fn read(self, name: &(impl AsRef<[u8]> + ?Sized)) -> Need<'_> {
@@ -94,7 +104,9 @@ impl Access {
     /// Only keys can be listed.
     pub fn parse(text: &str, of: Resource) -> Option<Access> {
         let all = [Access::Read, Access::List, Access::Write, Access::Deny];
-        let found = all.into_iter().find(|access| access.to_string().eq_ignore_ascii_case(text));
+        let found = all
+            .into_iter()
+            .find(|access| access.to_string().eq_ignore_ascii_case(text));
         found.filter(|access| *access != Access::List || of == Resource::Key)
     }
 
@@ -127,7 +139,10 @@ impl Need<'_> {
     /// The same for every name that begins with this one.
     #[must_use]
     pub fn and_below(self) -> Self {
-        Need { is_prefix: self.resource.has_names(), ..self }
+        Need {
+            is_prefix: self.resource.has_names(),
+            ..self
+        }
     }
 
     /// False if no rule with this name can change the decision, nor any whose name begins with it.
@@ -138,8 +153,18 @@ impl Need<'_> {
 
     /// The rule that grants it.
     pub fn rule(self) -> Rule {
-        let Need { resource, access, is_prefix, .. } = self;
-        Rule { resource, is_prefix, name: String::from_utf8_lossy(self.name).into(), access }
+        let Need {
+            resource,
+            access,
+            is_prefix,
+            ..
+        } = self;
+        Rule {
+            resource,
+            is_prefix,
+            name: String::from_utf8_lossy(self.name).into(),
+            access,
+        }
     }
 }
 
@@ -154,17 +179,24 @@ pub struct Rule {
 
 impl Rule {
     pub fn need(&self) -> Need<'_> {
-        Need { is_prefix: self.is_prefix, ..self.resource.need(self.access, &self.name) }
+        Need {
+            is_prefix: self.is_prefix,
+            ..self.resource.need(self.access, &self.name)
+        }
     }
 
     /// The kind and the name of its block.
     fn head(&self) -> String {
-        let kind =
-            if self.resource == Resource::Intention { Resource::Service } else { self.resource };
+        let kind = if self.resource == Resource::Intention {
+            Resource::Service
+        } else {
+            self.resource
+        };
         let suffix = if self.is_prefix { "_prefix" } else { "" };
         // After `${`, HCL would read on to the next brace.
-        let name =
-            serde_json::Value::from(self.name.as_str()).to_string().replace("${", "\\u0024{");
+        let name = serde_json::Value::from(self.name.as_str())
+            .to_string()
+            .replace("${", "\\u0024{");
         format!("{kind}{suffix} {name}")
     }
 }

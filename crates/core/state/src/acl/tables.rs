@@ -37,7 +37,12 @@ pub struct AclIndexes {
 impl AclTables {
     /// The index of the last change.
     pub fn index(&self) -> Index {
-        self.indexes.changed.values().max().copied().unwrap_or_default()
+        self.indexes
+            .changed
+            .values()
+            .max()
+            .copied()
+            .unwrap_or_default()
     }
 
     /// True once a leader with access control has written the built-in rows.
@@ -47,7 +52,9 @@ impl AclTables {
 
     /// Identifies the cluster that these rows come from, for versions that record no lineage.
     pub fn origin(&self) -> Option<u64> {
-        self.get(AclKind::Token, ANONYMOUS_ID)?.token().map(|token| token.created_ms)
+        self.get(AclKind::Token, ANONYMOUS_ID)?
+            .token()
+            .map(|token| token.created_ms)
     }
 
     /// True if the first leader wrote the row, and nobody has changed it.
@@ -70,7 +77,14 @@ impl AclTables {
 
     /// Policies and roles by name, the others by id.
     pub fn list(&self, kind: AclKind) -> impl Iterator<Item = &Arc<AclRow>> {
-        rows_of(if kind <= AclKind::Role { &self.by_name } else { &self.rows }, kind)
+        rows_of(
+            if kind <= AclKind::Role {
+                &self.by_name
+            } else {
+                &self.rows
+            },
+            kind,
+        )
     }
 
     /// What a login page may show to everybody.
@@ -91,18 +105,28 @@ impl AclTables {
 
     /// The accessors of the tokens that have expired.
     pub fn expired(&self, wall_ms: u64) -> impl Iterator<Item = &String> {
-        self.expiring.iter().take_while(move |(at_ms, _)| *at_ms <= wall_ms).map(|(_, id)| id)
+        self.expiring
+            .iter()
+            .take_while(move |(at_ms, _)| *at_ms <= wall_ms)
+            .map(|(_, id)| id)
     }
 
     /// The policy or role that a link names, unless it was deleted.
     pub fn linked(&self, grant: &Grant) -> Option<&Arc<AclRow>> {
-        if let Grant::Link { kind, id, .. } = grant { self.get(*kind, id) } else { None }
+        if let Grant::Link { kind, id, .. } = grant {
+            self.get(*kind, id)
+        } else {
+            None
+        }
     }
 
     /// The grants of a token and of its roles.
     pub fn all_grants<'a>(&'a self, token: &'a AclRow) -> impl Iterator<Item = &'a Grant> {
         let linked = token.grants().iter().filter_map(|grant| self.linked(grant));
-        token.grants().iter().chain(linked.flat_map(|row| row.grants()))
+        token
+            .grants()
+            .iter()
+            .chain(linked.flat_map(|row| row.grants()))
     }
 
     /// The rules of a token that hold in a datacenter.
@@ -122,9 +146,14 @@ impl AclTables {
                 return holds(datacenters).then_some(NamedRules { name, rules });
             }
             let row = self.linked(grant)?;
-            let Details::Policy(policy) = &row.details else { return None };
+            let Details::Policy(policy) = &row.details else {
+                return None;
+            };
             let name = format!("the policy {:?}", row.name).into();
-            holds(&policy.datacenters).then(|| NamedRules { name, rules: policy.rules.clone() })
+            holds(&policy.datacenters).then(|| NamedRules {
+                name,
+                rules: policy.rules.clone(),
+            })
         };
         let mut policies: Vec<_> = self.all_grants(token).filter_map(rules).collect();
         policies.order();
@@ -174,17 +203,21 @@ impl AclTables {
                 self.expiring.insert((at_ms, row.id.clone()));
             }
         } else if kind <= AclKind::Role {
-            self.by_name.insert((kind, row.name.to_lowercase()), row.clone());
+            self.by_name
+                .insert((kind, row.name.to_lowercase()), row.clone());
         }
         self.rows.insert((kind, row.id.to_lowercase()), row);
     }
 
     pub(super) fn remove(&mut self, kind: AclKind, id: &str) {
-        let Some(row) = self.rows.remove(&(kind, id.to_lowercase())) else { return };
+        let Some(row) = self.rows.remove(&(kind, id.to_lowercase())) else {
+            return;
+        };
         self.by_name.remove(&(kind, row.name.to_lowercase()));
         if let Some(token) = row.token() {
             self.by_secret.remove(&token.secret);
-            self.expiring.remove(&(token.expires_ms.unwrap_or_default(), row.id.clone()));
+            self.expiring
+                .remove(&(token.expires_ms.unwrap_or_default(), row.id.clone()));
         }
     }
 }

@@ -48,14 +48,28 @@ pub const TEMPLATES: &[Template] = &[
         number: 9,
         needs_name: false,
         description: "The rights of a Nomad client.",
-        rules: |_| rules(&[all(Agent), all(Node), Service.write("").and_below(), all(Key)]),
+        rules: |_| {
+            rules(&[
+                all(Agent),
+                all(Node),
+                Service.write("").and_below(),
+                all(Key),
+            ])
+        },
     },
     Template {
         name: "builtin/nomad-server",
         number: 6,
         needs_name: false,
         description: "The rights of a Nomad server.",
-        rules: |_| rules(&[Acl.write(""), all(Agent), all(Node), Service.write("").and_below()]),
+        rules: |_| {
+            rules(&[
+                Acl.write(""),
+                all(Agent),
+                all(Node),
+                Service.write("").and_below(),
+            ])
+        },
     },
     Template {
         name: SERVICE,
@@ -64,7 +78,12 @@ pub const TEMPLATES: &[Template] = &[
         description: "Lets a service and its sidecar register and find other services.",
         rules: |name| {
             let sidecar = format!("{name}-sidecar-proxy");
-            rules(&[Service.write(name), Service.write(&sidecar), all(Service), all(Node)])
+            rules(&[
+                Service.write(name),
+                Service.write(&sidecar),
+                all(Service),
+                all(Node),
+            ])
         },
     },
 ];
@@ -80,7 +99,10 @@ const REPLICATION_TEMPLATE: Template = Template {
 
 impl Template {
     pub fn named(name: &str) -> Option<&'static Template> {
-        TEMPLATES.iter().chain([&REPLICATION_TEMPLATE]).find(|template| template.name == name)
+        TEMPLATES
+            .iter()
+            .chain([&REPLICATION_TEMPLATE])
+            .find(|template| template.name == name)
     }
 
     pub fn id(&self) -> String {
@@ -92,8 +114,11 @@ impl Template {
 pub(super) fn built_in() -> [AclRow; 2] {
     let policy = |id: &str, name: &str, grants: &str, access| {
         let rules = everything(access);
-        let details =
-            PolicyDetails { text: to_hcl(&rules), rules: rules.into(), datacenters: Vec::new() };
+        let details = PolicyDetails {
+            text: to_hcl(&rules),
+            rules: rules.into(),
+            datacenters: Vec::new(),
+        };
         AclRow {
             name: name.to_owned(),
             description: format!(
@@ -103,13 +128,26 @@ pub(super) fn built_in() -> [AclRow; 2] {
         }
     };
     [
-        policy(MANAGEMENT_ID, "global-management", "read and write", Access::Write),
-        policy(READ_ONLY_ID, "builtin/global-read-only", "read-only", Access::Read),
+        policy(
+            MANAGEMENT_ID,
+            "global-management",
+            "read and write",
+            Access::Write,
+        ),
+        policy(
+            READ_ONLY_ID,
+            "builtin/global-read-only",
+            "read-only",
+            Access::Read,
+        ),
     ]
 }
 
 pub(super) fn management() -> NamedRules {
-    NamedRules { name: "initial_management".into(), rules: everything(Access::Write).into() }
+    NamedRules {
+        name: "initial_management".into(),
+        rules: everything(Access::Write).into(),
+    }
 }
 
 /// The rules of the token that manages an agent without a server.

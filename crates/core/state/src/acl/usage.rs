@@ -64,15 +64,25 @@ impl UsageCounts {
             return;
         }
         if counts.bytes >= USAGE_BYTES_MAX {
-            *counts = Counts { restarts: counts.restarts + 1, ..Counts::default() };
+            *counts = Counts {
+                restarts: counts.restarts + 1,
+                ..Counts::default()
+            };
         }
-        let Counts { uses, names, bytes, .. } = &mut *counts;
+        let Counts {
+            uses, names, bytes, ..
+        } = &mut *counts;
         let names = names.entry(group).or_default();
         let need = widened(need, *names / NAMES_PER_STEP);
         let used = uses.entry(hash(&(group, need))).or_insert_with(|| {
             *names += 1;
             *bytes += size_of::<UsedRight>() + accessor.len() + need.name.len();
-            UsedRight { accessor: accessor.to_owned(), client, rule: need.rule(), count: 0 }
+            UsedRight {
+                accessor: accessor.to_owned(),
+                client,
+                rule: need.rule(),
+                count: 0,
+            }
         });
         used.count += 1;
     }
@@ -100,7 +110,13 @@ fn widened(need: Need<'_>, step: usize) -> Need<'_> {
         2 => bytes.position(|byte| *byte == b'/'),
         _ => None,
     };
-    Need { name: slash.and_then(|at| need.name.get(..=at)).unwrap_or_default(), ..need }.and_below()
+    Need {
+        name: slash
+            .and_then(|at| need.name.get(..=at))
+            .unwrap_or_default(),
+        ..need
+    }
+    .and_below()
 }
 
 fn hash(value: &impl Hash) -> u64 {

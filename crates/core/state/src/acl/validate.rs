@@ -22,10 +22,14 @@ pub fn is_uuid(text: &str) -> bool {
 
 /// True for a valid name of a policy, role or auth method.
 pub fn is_name(kind: AclKind, name: &str) -> bool {
-    let is_part =
-        |part: &str| part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    let (first, second) =
-        name.split_once('/').filter(|_| kind == AclKind::Policy).unwrap_or((name, ""));
+    let is_part = |part: &str| {
+        part.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    let (first, second) = name
+        .split_once('/')
+        .filter(|_| kind == AclKind::Policy)
+        .unwrap_or((name, ""));
     let bytes_max = if kind == AclKind::Role { 256 } else { 128 };
     !first.is_empty() && name.len() <= bytes_max && is_part(first) && is_part(second)
 }
@@ -50,14 +54,24 @@ pub(super) fn completed(
     let kind = row.kind();
     let old = tables.get(kind, &row.id);
     if kind != AclKind::Method {
-        let field = if kind == AclKind::Token { "AccessorID" } else { "ID" };
+        let field = if kind == AclKind::Token {
+            "AccessorID"
+        } else {
+            "ID"
+        };
         check_id(&row.id, field, is_new)?;
         let is_secret = tables.token(&row.id.as_str().into()).is_some();
         let is_taken = old.is_some() || is_secret;
         check(!is_new || !is_taken, AclWriteError::IdInUse { field })?;
         check(!is_secret, AclWriteError::SecretAsId { kind, field })?;
         let exists = old.is_some_and(|old| !old.has_expired(now_ms));
-        check(is_new || exists, AclWriteError::NotFound { kind, id: row.id.clone() })?;
+        check(
+            is_new || exists,
+            AclWriteError::NotFound {
+                kind,
+                id: row.id.clone(),
+            },
+        )?;
     }
     check_name(tables, &row)?;
     if let Some(old) = old {
@@ -77,7 +91,10 @@ pub(super) fn completed(
             let is_known = ["", "local", "global"].contains(&method.token_locality.as_str());
             check(is_known, AclWriteError::UnknownLocality)?;
             let ttl = GoDuration(method.token_ttl_ns);
-            check(ttl.0 == 0 || ttl >= TOKEN_TTL_MIN, AclWriteError::MethodTtlTooShort(ttl))?;
+            check(
+                ttl.0 == 0 || ttl >= TOKEN_TTL_MIN,
+                AclWriteError::MethodTtlTooShort(ttl),
+            )?;
         }
         _ => {}
     }
@@ -85,9 +102,14 @@ pub(super) fn completed(
     let has_method = method.is_empty() || tables.get(AclKind::Method, method).is_some();
     // After a promotion, the auth method of a global token is in the former primary.
     let may_be_elsewhere = level >= LEVEL_EXPIRY && !is_new && row.is_global();
-    check(has_method || may_be_elsewhere, AclWriteError::UnknownMethod(method.to_owned()))?;
+    check(
+        has_method || may_be_elsewhere,
+        AclWriteError::UnknownMethod(method.to_owned()),
+    )?;
     if let Some(grants) = row.grants_mut() {
-        grants.iter_mut().try_for_each(|grant| complete_grant(tables, grant))?;
+        grants
+            .iter_mut()
+            .try_for_each(|grant| complete_grant(tables, grant))?;
         let mut seen = SortedSet::new();
         grants.retain(|grant| seen.insert(grant.clone()));
     }
@@ -110,11 +132,17 @@ fn check_name(tables: &AclTables, row: &AclRow) -> Result<(), AclWriteError> {
     if name.is_empty() {
         Err(AclWriteError::NameMissing { noun })
     } else if !is_name(row.kind(), name) {
-        Err(AclWriteError::NameInvalid { noun, allows_slash: row.kind() == AclKind::Policy })
+        Err(AclWriteError::NameInvalid {
+            noun,
+            allows_slash: row.kind() == AclKind::Policy,
+        })
     } else if name.to_lowercase().starts_with("builtin/") && !row.id.starts_with(RESERVED) {
         Err(AclWriteError::NameReserved { noun })
     } else if tables.rival(row).is_some() {
-        Err(AclWriteError::NameInUse { noun, name: name.clone() })
+        Err(AclWriteError::NameInUse {
+            noun,
+            name: name.clone(),
+        })
     } else {
         Ok(())
     }
@@ -129,26 +157,41 @@ fn new_token(
     let secret = token.secret.expose();
     check_id(secret, "SecretID", true).map_err(AclWriteError::Secret)?;
     // Accessors are public.
-    let holder = tables.token(&token.secret).or(tables.get(AclKind::Token, secret));
+    let holder = tables
+        .token(&token.secret)
+        .or(tables.get(AclKind::Token, secret));
     let is_free = holder.is_none() && !secret.eq_ignore_ascii_case(accessor);
     check(is_free, AclWriteError::IdInUse { field: "SecretID" })?;
-    let ttl = GoDuration(match (std::mem::take(&mut token.ttl_ns), token.expires_ms) {
-        (0, None) => return Ok(()),
-        (0, Some(at_ms)) => at_ms.wrapping_sub(now_ms).cast_signed().saturating_mul(NS_PER_MS),
-        (ttl_ns, None) => ttl_ns,
-        _ => return Err(AclWriteError::TwoExpirations),
-    });
+    let ttl = GoDuration(
+        match (std::mem::take(&mut token.ttl_ns), token.expires_ms) {
+            (0, None) => return Ok(()),
+            (0, Some(at_ms)) => at_ms
+                .wrapping_sub(now_ms)
+                .cast_signed()
+                .saturating_mul(NS_PER_MS),
+            (ttl_ns, None) => ttl_ns,
+            _ => return Err(AclWriteError::TwoExpirations),
+        },
+    );
     check(ttl >= TOKEN_TTL_MIN, AclWriteError::TokenTtlTooShort(ttl))?;
-    token.expires_ms.get_or_insert(now_ms.saturating_add((ttl.0 / NS_PER_MS).cast_unsigned()));
+    token
+        .expires_ms
+        .get_or_insert(now_ms.saturating_add((ttl.0 / NS_PER_MS).cast_unsigned()));
     Ok(())
 }
 
 /// An update changes only what a token may do.
 fn keep_token(token: &mut TokenDetails, old: &TokenDetails) -> Result<(), AclWriteError> {
     let fields = [
-        ("SecretID", token.secret.is_empty() || token.secret == old.secret),
+        (
+            "SecretID",
+            token.secret.is_empty() || token.secret == old.secret,
+        ),
         ("Local field", token.is_local == old.is_local),
-        ("AuthMethod", token.method.is_empty() || token.method == old.method),
+        (
+            "AuthMethod",
+            token.method.is_empty() || token.method == old.method,
+        ),
         (
             "expiration time",
             token.ttl_ns == 0 && token.expires_ms.or(old.expires_ms) == old.expires_ms,
@@ -157,7 +200,10 @@ fn keep_token(token: &mut TokenDetails, old: &TokenDetails) -> Result<(), AclWri
     for (field, is_same) in fields {
         check(is_same, AclWriteError::TokenFieldChanged { field })?;
     }
-    *token = TokenDetails { grants: std::mem::take(&mut token.grants), ..old.clone() };
+    *token = TokenDetails {
+        grants: std::mem::take(&mut token.grants),
+        ..old.clone()
+    };
     Ok(())
 }
 
@@ -165,14 +211,19 @@ fn complete_grant(tables: &AclTables, grant: &mut Grant) -> Result<(), AclWriteE
     if let Grant::Link { kind, id, name } = grant {
         let (kind, name) = (*kind, std::mem::take(name));
         let row = match id.is_empty() {
-            true => tables.named(kind, &name).ok_or(AclWriteError::UnknownLinkName { kind, name }),
-            false => {
-                tables.get(kind, id).ok_or(AclWriteError::UnknownLinkId { kind, id: id.clone() })
-            }
+            true => tables
+                .named(kind, &name)
+                .ok_or(AclWriteError::UnknownLinkName { kind, name }),
+            false => tables.get(kind, id).ok_or(AclWriteError::UnknownLinkId {
+                kind,
+                id: id.clone(),
+            }),
         };
         id.clone_from(&row?.id);
     }
-    let Some((template, name, datacenters)) = grant.template() else { return Ok(()) };
+    let Some((template, name, datacenters)) = grant.template() else {
+        return Ok(());
+    };
     let found = Template::named(template)
         .ok_or_else(|| AclWriteError::UnknownTemplate(template.to_owned()))?;
     check(

@@ -67,21 +67,32 @@ impl AclCommand {
             rows.extend(settings.initial_rows.iter().cloned());
         }
         if let Caller::Token(secret) = &settings.initial_management {
-            rows.push(management_token(accessor, secret, "Initial Management Token"));
+            rows.push(management_token(
+                accessor,
+                secret,
+                "Initial Management Token",
+            ));
         }
-        let anonymous =
-            Details::Token(TokenDetails { secret: "anonymous".into(), ..TokenDetails::default() });
+        let anonymous = Details::Token(TokenDetails {
+            secret: "anonymous".into(),
+            ..TokenDetails::default()
+        });
         rows.push(AclRow {
             description: "Anonymous Token".to_owned(),
             ..AclRow::new(ANONYMOUS_ID, anonymous)
         });
         rows.retain(|row| is_missing(tables, row));
-        rows.into_iter().map(|row| AclCommand::BuiltIn(Box::new(row))).collect()
+        rows.into_iter()
+            .map(|row| AclCommand::BuiltIn(Box::new(row)))
+            .collect()
     }
 }
 
 fn is_missing(tables: &AclTables, row: &AclRow) -> bool {
-    tables.get(row.kind(), &row.id).or(tables.rival(row)).is_none()
+    tables
+        .get(row.kind(), &row.id)
+        .or(tables.rival(row))
+        .is_none()
 }
 
 /// One change of the copies. Variants are appended, never reordered.
@@ -128,9 +139,13 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
         }
         AclCommand::BuiltIn(_) => Outcome::Done,
         AclCommand::RemoveExpired => {
-            let expired: Vec<_> =
-                age::removable_tokens(writer.tables).take(EXPIRED_PER_ENTRY_MAX).cloned().collect();
-            expired.iter().for_each(|id| remove(writer, AclKind::Token, id));
+            let expired: Vec<_> = age::removable_tokens(writer.tables)
+                .take(EXPIRED_PER_ENTRY_MAX)
+                .cloned()
+                .collect();
+            expired
+                .iter()
+                .for_each(|id| remove(writer, AclKind::Token, id));
             Outcome::Done
         }
         AclCommand::Copy(changes) => {
@@ -146,12 +161,16 @@ fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteErro
     let replaced = age::expired_rivals(writer.tables, row);
     // The row is validated against a clone, so that a refusal removes nothing.
     let mut remaining = writer.tables.acl.clone();
-    replaced.iter().for_each(|id| remaining.remove(AclKind::Token, id));
+    replaced
+        .iter()
+        .for_each(|id| remaining.remove(AclKind::Token, id));
     let system = &writer.tables.system;
     let row = validate::completed(&remaining, row.clone(), true, system.stamp_ms, system.level)?;
     // While the clone exists, each change of the tables would copy a part of them.
     drop(remaining);
-    replaced.iter().for_each(|id| remove(writer, AclKind::Token, id));
+    replaced
+        .iter()
+        .for_each(|id| remove(writer, AclKind::Token, id));
     Ok(put(writer, row))
 }
 
@@ -176,7 +195,9 @@ pub(crate) fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
         writer.global_rows.push(RowId::acl(kind, &rival.id));
     }
     writer.global_rows.push(RowId::acl(kind, &row.id));
-    row.create_index = tables.get(kind, &row.id).map_or(writer.index, |old| old.create_index);
+    row.create_index = tables
+        .get(kind, &row.id)
+        .map_or(writer.index, |old| old.create_index);
     row.modify_index = writer.index;
     tables.put(Arc::new(row));
     touch(writer, kind, true);
@@ -188,11 +209,20 @@ pub(super) fn refuse_bootstrap(tables: &AclTables) -> Option<Outcome> {
 }
 
 fn management_token(accessor: &str, secret: &Credential, description: &str) -> AclRow {
-    let link =
-        Grant::Link { kind: AclKind::Policy, id: MANAGEMENT_ID.to_owned(), name: String::new() };
-    let token =
-        TokenDetails { secret: secret.clone(), grants: vec![link], ..TokenDetails::default() };
-    AclRow { description: description.to_owned(), ..AclRow::new(accessor, Details::Token(token)) }
+    let link = Grant::Link {
+        kind: AclKind::Policy,
+        id: MANAGEMENT_ID.to_owned(),
+        name: String::new(),
+    };
+    let token = TokenDetails {
+        secret: secret.clone(),
+        grants: vec![link],
+        ..TokenDetails::default()
+    };
+    AclRow {
+        description: description.to_owned(),
+        ..AclRow::new(accessor, Details::Token(token))
+    }
 }
 
 fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
@@ -205,7 +235,9 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
         token.created_ms = old.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
     }
     let changes_rights = old.is_some() || !tables.is_initialized();
-    writer.global_rows.extend(row.is_global().then(|| RowId::acl(row.kind(), &row.id)));
+    writer
+        .global_rows
+        .extend(row.is_global().then(|| RowId::acl(row.kind(), &row.id)));
     let shown = super::read::with_names(tables, &row);
     tables.put(Arc::new(row));
     touch(writer, shown.kind(), changes_rights);
@@ -217,12 +249,16 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclW
         // Another datacenter may have the row, if a restore has removed it here.
         let is_copied =
             validate::is_uuid(id) && kind != AclKind::Method && kind != AclKind::BindingRule;
-        writer.global_rows.extend(is_copied.then(|| RowId::acl(kind, id)));
+        writer
+            .global_rows
+            .extend(is_copied.then(|| RowId::acl(kind, id)));
         return Ok(false);
     };
     match (kind, id) {
         (AclKind::Policy, MANAGEMENT_ID | READ_ONLY_ID) => {
-            return Err(AclWriteError::BuiltInPolicyDeleted { name: row.name.clone() });
+            return Err(AclWriteError::BuiltInPolicyDeleted {
+                name: row.name.clone(),
+            });
         }
         (AclKind::Token, ANONYMOUS_ID) => {
             return Err(AclWriteError::AnonymousTokenDeleted);
@@ -231,7 +267,9 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclW
             let before = writer.tables.acl.clone();
             // A secondary's global tokens may come from another datacenter's method of this name.
             let keeps_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
-            let made = before.all().filter(|row| row.method().eq_ignore_ascii_case(id));
+            let made = before
+                .all()
+                .filter(|row| row.method().eq_ignore_ascii_case(id));
             for row in made.filter(|row| !keeps_copies || !row.is_global()) {
                 remove(writer, row.kind(), &row.id);
             }
@@ -247,7 +285,12 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclW
 }
 
 fn remove(writer: &mut Writer<'_>, kind: AclKind, id: &str) {
-    if writer.tables.acl.get(kind, id).is_some_and(|row| row.is_global()) {
+    if writer
+        .tables
+        .acl
+        .get(kind, id)
+        .is_some_and(|row| row.is_global())
+    {
         writer.global_rows.push(RowId::acl(kind, id));
     }
     writer.tables.acl.remove(kind, id);

@@ -37,8 +37,15 @@ struct AgeMark {
 impl AgeClock {
     /// Starts the clock with the entry that has this index and this stamp.
     pub fn start(index: Index, stamp_ms: u64) -> AgeClock {
-        let first = AgeMark { through: index, at_ms: stamp_ms };
-        AgeClock { now_ms: stamp_ms, last_stamp_ms: Some(stamp_ms), marks: Arc::new(vec![first]) }
+        let first = AgeMark {
+            through: index,
+            at_ms: stamp_ms,
+        };
+        AgeClock {
+            now_ms: stamp_ms,
+            last_stamp_ms: Some(stamp_ms),
+            marks: Arc::new(vec![first]),
+        }
     }
 
     /// The running time at the last entry. Only the difference between two readings has a meaning.
@@ -56,18 +63,25 @@ impl AgeClock {
     /// The time that the cluster has run, at least, since the entry with this index.
     pub fn age_ms(&self, index: Index) -> u64 {
         let position = self.marks.partition_point(|mark| mark.through < index);
-        self.marks.get(position).map_or(0, |mark| self.now_ms.saturating_sub(mark.at_ms))
+        self.marks
+            .get(position)
+            .map_or(0, |mark| self.now_ms.saturating_sub(mark.at_ms))
     }
 
     /// True if the entry with this index was written after this clock had started. Earlier entries
     /// may be much older than [`AgeClock::age_ms`] says.
     pub fn covers(&self, index: Index) -> bool {
-        self.marks.first().is_some_and(|first| first.through < index)
+        self.marks
+            .first()
+            .is_some_and(|first| first.through < index)
     }
 
     /// Adds the time up to the next entry, which has this index and this stamp.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
-        let previous = AgeMark { through: Index(index.0.saturating_sub(1)), at_ms: self.now_ms };
+        let previous = AgeMark {
+            through: Index(index.0.saturating_sub(1)),
+            at_ms: self.now_ms,
+        };
         self.now_ms = self.running_ms_at(stamp_ms).unwrap_or(self.now_ms);
         self.last_stamp_ms = Some(stamp_ms);
         let needs_mark = self.marks.last().is_none_or(|last| {
@@ -125,7 +139,10 @@ pub(crate) struct RowAges<'a> {
 impl<'a> RowAges<'a> {
     /// None below `LEVEL_EXPIRY`, where dates decide.
     pub fn new(clock: Option<&'a AgeClock>, restored: Index) -> Option<RowAges<'a>> {
-        Some(RowAges { clock: clock?, restored })
+        Some(RowAges {
+            clock: clock?,
+            restored,
+        })
     }
 
     pub fn age_ms(self, written: Index) -> u64 {

@@ -8,7 +8,10 @@ use crate::store::Tables;
 
 /// The accessors of the expired tokens that the current entry may remove.
 pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String> {
-    let ages = RowAges::new(tables.system.age_clock.as_ref(), tables.backup.history.restored);
+    let ages = RowAges::new(
+        tables.system.age_clock.as_ref(),
+        tables.backup.history.restored,
+    );
     outlived(&tables.acl, ages, tables.system.stamp_ms)
 }
 
@@ -18,7 +21,11 @@ pub(crate) fn expired_rivals(tables: &Tables, new: &AclRow) -> Vec<String> {
     if tables.system.age_clock.is_none() || new.kind() != AclKind::Token {
         return Vec::new();
     }
-    let rivals = tables.acl.get(AclKind::Token, &new.id).into_iter().chain(tables.acl.rival(new));
+    let rivals = tables
+        .acl
+        .get(AclKind::Token, &new.id)
+        .into_iter()
+        .chain(tables.acl.rival(new));
     let expired = rivals.filter(|rival| rival.has_expired(tables.system.stamp_ms));
     expired.map(|rival| rival.id.clone()).collect()
 }
@@ -37,6 +44,10 @@ pub(super) fn outlived<'a>(
 }
 
 fn lifetime_ms(row: &AclRow) -> u64 {
-    let Some(token) = row.token() else { return u64::MAX };
-    token.expires_ms.map_or(u64::MAX, |expires_ms| expires_ms.saturating_sub(token.created_ms))
+    let Some(token) = row.token() else {
+        return u64::MAX;
+    };
+    token.expires_ms.map_or(u64::MAX, |expires_ms| {
+        expires_ms.saturating_sub(token.created_ms)
+    })
 }

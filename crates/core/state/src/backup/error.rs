@@ -64,8 +64,17 @@ mod tests {
     fn only_an_interrupted_restore_is_worth_repeating() {
         for (error, expected) in [
             (RestoreError::Cancelled, true),
-            (RestoreError::PartMissing { arrived: 1, expected: 2 }, true),
-            (RestoreError::MisplacedCheck(PART_MISSING_SUFFIX.into()), false),
+            (
+                RestoreError::PartMissing {
+                    arrived: 1,
+                    expected: 2,
+                },
+                true,
+            ),
+            (
+                RestoreError::MisplacedCheck(PART_MISSING_SUFFIX.into()),
+                false,
+            ),
             (RestoreError::Row(RowError::Damaged), false),
         ] {
             assert_eq!(is_interruption(&error.to_string()), expected, "{error}");

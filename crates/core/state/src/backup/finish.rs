@@ -24,14 +24,25 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     replace_acl(writer, staged.acl);
     writer.tables.settings.has_acl_copies |= is_of_copy && writer.tables.copies.has_begun();
     push::stop_all(writer);
-    let Writer { tables, index, events, .. } = writer;
+    let Writer {
+        tables,
+        index,
+        events,
+        ..
+    } = writer;
     let index = *index;
     tables.backup.history.restored = index;
 
     // A lock that its holder loses has its lock delay.
     for row in tables.sessions.iter() {
         let is_lost = |key: &&Key| staged.kv.lock(key).session != Some(row.id);
-        let released = tables.kv.held.seconds_of(row.id).filter(is_lost).cloned().collect();
+        let released = tables
+            .kv
+            .held
+            .seconds_of(row.id)
+            .filter(is_lost)
+            .cloned()
+            .collect();
         events.push(session::ended(row, released));
     }
     events.extend(staged.sessions.iter().map(|row| session::begun(row.id)));
@@ -51,7 +62,10 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     let mesh = Arc::make_mut(&mut tables.connect.mesh);
     if tables.system.level >= LEVEL_MESH {
         mesh.entries = staged.connect.mesh.entries.clone();
-        mesh.entries.indexes = EntryIndexes { all: index, gateways: index };
+        mesh.entries.indexes = EntryIndexes {
+            all: index,
+            gateways: index,
+        };
     }
     if !staged.connect.roots.is_empty() {
         mesh.ca = staged.connect.mesh.ca.clone();
@@ -62,12 +76,25 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
         }
     }
     (tables.coordinates, tables.prepared) = (staged.coordinates, staged.prepared);
-    tables.settings.autopilot = staged.settings.autopilot.or(tables.settings.autopilot.take());
-    tables.settings.feature_gates =
-        staged.settings.feature_gates.or(tables.settings.feature_gates.take());
-    (tables.kv.index, tables.sessions.index, tables.coordinates.index) = (index, index, index);
-    tables.catalog.indexes.all =
-        TableIndexes { nodes: index, services: index, checks: index, ..TableIndexes::default() };
+    tables.settings.autopilot = staged
+        .settings
+        .autopilot
+        .or(tables.settings.autopilot.take());
+    tables.settings.feature_gates = staged
+        .settings
+        .feature_gates
+        .or(tables.settings.feature_gates.take());
+    (
+        tables.kv.index,
+        tables.sessions.index,
+        tables.coordinates.index,
+    ) = (index, index, index);
+    tables.catalog.indexes.all = TableIndexes {
+        nodes: index,
+        services: index,
+        checks: index,
+        ..TableIndexes::default()
+    };
     keep_running_agents(writer, &earlier);
     writer.events.extend([Event::Restored, Event::Reset]);
 }
@@ -76,7 +103,12 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
 pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Index) {
     continue_above(writer, highest);
     replace_acl(writer, staged);
-    writer.events.extend([Event::Restored, Event::Acl { changes_rights: true }]);
+    writer.events.extend([
+        Event::Restored,
+        Event::Acl {
+            changes_rights: true,
+        },
+    ]);
 }
 
 fn continue_above(writer: &mut Writer<'_>, highest: Index) {
@@ -97,8 +129,10 @@ fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
     if staged.indexes.bootstrap.0 == 0 {
         staged.indexes.bootstrap = writer.tables.acl.indexes.bootstrap;
     }
-    staged.indexes.changed =
-        AclKind::ALL.into_iter().map(|kind| (kind, writer.index)).collect_map();
+    staged.indexes.changed = AclKind::ALL
+        .into_iter()
+        .map(|kind| (kind, writer.index))
+        .collect_map();
     // The rows of another origin are this datacenter's own.
     writer.tables.settings.has_acl_copies &= staged.origin() == writer.tables.acl.origin();
     writer.tables.acl = staged;
@@ -113,7 +147,10 @@ fn keep_running_agents(writer: &mut Writer<'_>, earlier: &CatalogTables) {
             continue;
         };
         let tables = &mut writer.tables.catalog;
-        if tables.node(&node.node).is_some_and(|restored| restored.id != node.id) {
+        if tables
+            .node(&node.node)
+            .is_some_and(|restored| restored.id != node.id)
+        {
             tables.unload_node(&node.node);
         }
         // No other id has the name, so none of these is refused.

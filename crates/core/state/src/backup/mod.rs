@@ -40,7 +40,11 @@ pub enum BackupCommand {
     /// The bytes of rows from an offset on. The first part cancels any other restore.
     Part { id: u64, offset: u64, bytes: Bytes },
     /// Ends a restore of so many bytes.
-    Finish { id: u64, bytes: u64, scope: RestoreScope },
+    Finish {
+        id: u64,
+        bytes: u64,
+        scope: RestoreScope,
+    },
     /// Drops the parts of a restore.
     Cancel { id: u64 },
     /// Records how scheduled backups go; none if they are switched off.
@@ -74,17 +78,25 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Res
             if backup.history.finished == Some(*id) => {}
         BackupCommand::Part { id, offset, bytes } => {
             let begin = || (*offset == 0).then(|| StagedRestore::new(*id));
-            let mut staged = backup.take(*id).or_else(begin).ok_or(RestoreError::Cancelled)?;
+            let mut staged = backup
+                .take(*id)
+                .or_else(begin)
+                .ok_or(RestoreError::Cancelled)?;
             staged.add(*offset, bytes)?;
             backup.staged = Some(Arc::new(staged));
         }
         BackupCommand::Finish { id, bytes, scope } => {
             let empty = || (*bytes == 0).then(StagedRestore::default);
-            let (tables, highest) =
-                backup.take(*id).or_else(empty).ok_or(RestoreError::Cancelled)?.end(*bytes)?;
+            let (tables, highest) = backup
+                .take(*id)
+                .or_else(empty)
+                .ok_or(RestoreError::Cancelled)?
+                .end(*bytes)?;
             match scope {
                 RestoreScope::All(index) | RestoreScope::Acl(index) if index.0 > INDEX_MAX => {
-                    return Err(RestoreError::IndexTooHigh { index_max: INDEX_MAX });
+                    return Err(RestoreError::IndexTooHigh {
+                        index_max: INDEX_MAX,
+                    });
                 }
                 RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) => {
                     let (lineage, has_tokens) =

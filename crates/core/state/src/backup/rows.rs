@@ -148,7 +148,9 @@ impl Row {
             Row::Key(row) => row.lock().lock_index <= INDEX_MAX,
             Row::Coordinate(row) => row.coordinate.is_finite(),
             Row::Autopilot(AutopilotRow { settings, .. }) => {
-                let time = settings.last_contact_threshold.max(settings.server_stabilization_time);
+                let time = settings
+                    .last_contact_threshold
+                    .max(settings.server_stabilization_time);
                 time.as_secs() <= INDEX_MAX
             }
             _ => true,
@@ -156,7 +158,9 @@ impl Row {
         if is_valid && self.index().0 <= INDEX_MAX {
             return Ok(());
         }
-        Err(RowError::OutOfRange { table: self.table() })
+        Err(RowError::OutOfRange {
+            table: self.table(),
+        })
     }
 }
 
@@ -183,9 +187,14 @@ impl RowDecoder {
         while let Some((length, after)) = rest.split_first_chunk() {
             let length = u32::from_le_bytes(*length) as usize;
             if length > ROW_BYTES_MAX {
-                return Err(RowError::TooLong { bytes: length, bytes_max: ROW_BYTES_MAX });
+                return Err(RowError::TooLong {
+                    bytes: length,
+                    bytes_max: ROW_BYTES_MAX,
+                });
             }
-            let Some((bytes, after)) = after.split_at_checked(length) else { break };
+            let Some((bytes, after)) = after.split_at_checked(length) else {
+                break;
+            };
             let Ok((row, [])) = postcard::take_from_bytes::<Row>(bytes) else {
                 return Err(RowError::Damaged);
             };
@@ -202,13 +211,24 @@ impl RowDecoder {
     /// # Errors
     /// If a row is incomplete.
     pub fn finish(&self) -> Result<(), RowError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(RowError::Incomplete) }
+        if self.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(RowError::Incomplete)
+        }
     }
 }
 
 /// Every row, by rank.
 pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
-    let Tables { kv, sessions, catalog, coordinates, settings, .. } = tables;
+    let Tables {
+        kv,
+        sessions,
+        catalog,
+        coordinates,
+        settings,
+        ..
+    } = tables;
     let bootstrap = Some(tables.acl.indexes.bootstrap).filter(|index| index.0 > 0);
     let ca = &tables.connect.mesh.ca;
     let sections = vec![
@@ -225,9 +245,22 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         section(tables.connect.roots.iter().cloned().map(Row::CaRoot)),
         section(tables.history.rows().map(Box::new).map(Row::History)),
         section(tables.prepared.iter().cloned().map(Row::Prepared)),
-        section(tables.connect.mesh.entries.list("").into_iter().cloned().map(Row::Entry)),
+        section(
+            tables
+                .connect
+                .mesh
+                .entries
+                .list("")
+                .into_iter()
+                .cloned()
+                .map(Row::Entry),
+        ),
         section((*ca != MeshCa::default()).then(|| Row::MeshCa(ca.clone().into()))),
-        section(copies::backup_rows(&tables.copies).map(Box::new).map(Row::Lineage)),
+        section(
+            copies::backup_rows(&tables.copies)
+                .map(Box::new)
+                .map(Row::Lineage),
+        ),
     ];
     sections.into_iter().flatten()
 }
@@ -235,8 +268,14 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
 /// The sum of [`Row::bytes`] over the rows that `is_saved` accepts. It must accept all keys,
 /// instances and checks.
 pub(crate) fn bytes(tables: &Tables, is_saved: impl Fn(&Row) -> bool) -> u64 {
-    let mut others = Tables { kv: KvTables::default(), ..tables.clone() };
+    let mut others = Tables {
+        kv: KvTables::default(),
+        ..tables.clone()
+    };
     (others.catalog.services, others.catalog.checks) = Default::default();
-    let others: u64 = rows(&others).filter(is_saved).map(|row| row.bytes() as u64).sum();
+    let others: u64 = rows(&others)
+        .filter(is_saved)
+        .map(|row| row.bytes() as u64)
+        .sum();
     others + tables.kv.backup_bytes.0 + tables.catalog.backup_bytes.0
 }

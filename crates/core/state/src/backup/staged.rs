@@ -39,19 +39,37 @@ pub(crate) struct StagedRestore {
 
 impl StagedRestore {
     pub fn new(id: u64) -> StagedRestore {
-        let progress = RestoreProgress { id, ..RestoreProgress::default() };
-        StagedRestore { progress, ..StagedRestore::default() }
+        let progress = RestoreProgress {
+            id,
+            ..RestoreProgress::default()
+        };
+        StagedRestore {
+            progress,
+            ..StagedRestore::default()
+        }
     }
 
     /// The rows without the secondary indexes of the catalog. Rows arrive in the order of their
     /// tables, but each part changes those indexes all over. If a view shared them, each row would
     /// copy a path of the tree, which takes longer the larger the tree is.
     pub fn for_view(&self) -> StagedRestore {
-        let CatalogTables { nodes, services, checks, .. } = self.tables.catalog.clone();
+        let CatalogTables {
+            nodes,
+            services,
+            checks,
+            ..
+        } = self.tables.catalog.clone();
         let mut catalog = CatalogTables::default();
         (catalog.nodes, catalog.services, catalog.checks) = (nodes, services, checks);
-        let tables = Tables { catalog, ..self.tables.clone() };
-        StagedRestore { progress: self.progress.clone(), tables, examples: Table::default() }
+        let tables = Tables {
+            catalog,
+            ..self.tables.clone()
+        };
+        StagedRestore {
+            progress: self.progress.clone(),
+            tables,
+            examples: Table::default(),
+        }
     }
 
     /// Loads a part, unless it has arrived before.
@@ -62,7 +80,9 @@ impl StagedRestore {
         self.check_has(offset)?;
         self.progress.bytes += part.len() as u64;
         if self.progress.bytes > RESTORE_BYTES_MAX {
-            return Err(RestoreError::TooLarge { bytes_max: RESTORE_BYTES_MAX });
+            return Err(RestoreError::TooLarge {
+                bytes_max: RESTORE_BYTES_MAX,
+            });
         }
         let mut decoder = std::mem::take(&mut self.progress.decoder);
         let loaded = decoder.decode(part, |row| self.load(row));
@@ -89,12 +109,18 @@ impl StagedRestore {
     /// Adds a row. A session without its node has ended, and so has a lock without its session.
     pub fn load(&mut self, row: Row) -> Result<(), RestoreError> {
         self.progress.highest = self.progress.highest.max(row.index());
-        let Tables { catalog, sessions, .. } = &mut self.tables;
+        let Tables {
+            catalog, sessions, ..
+        } = &mut self.tables;
         // Each answer has at least the index of the restore.
         let index = Index(1);
         match row {
             Row::Node(row) => {
-                if catalog.node(&row.node).or(catalog.node_by_id(&row.id)).is_some() {
+                if catalog
+                    .node(&row.node)
+                    .or(catalog.node_by_id(&row.id))
+                    .is_some()
+                {
                     return Err(RestoreError::DuplicateNode(row.node.clone()));
                 }
                 catalog.indexes.set_node(&row.node, index);
@@ -156,7 +182,10 @@ impl StagedRestore {
     }
 
     fn load_key(&mut self, mut row: Arc<KvRow>) {
-        if row.session().is_some_and(|id| self.tables.sessions.get(id).is_none()) {
+        if row
+            .session()
+            .is_some_and(|id| self.tables.sessions.get(id).is_none())
+        {
             row = Arc::new(row.without_session());
         }
         if let Some(replaced) = self.tables.kv.put(row) {
@@ -167,7 +196,9 @@ impl StagedRestore {
     /// A query has ended with its session.
     fn load_prepared(&mut self, row: Arc<PreparedRow>) -> Result<(), RestoreError> {
         if self.tables.prepared.rival(&row).is_some() {
-            return Err(RestoreError::DuplicateQuery { name: row.name.clone() });
+            return Err(RestoreError::DuplicateQuery {
+                name: row.name.clone(),
+            });
         }
         if row.session.is_empty() || self.tables.sessions.parse(&row.session).is_some() {
             Arc::make_mut(&mut self.tables.prepared).put(row);
@@ -185,7 +216,10 @@ mod tests {
     #[test]
     fn a_view_shares_the_rows_of_a_restore_but_no_secondary_index() {
         let web = ServiceName::from("web");
-        let node = NodeRow { node: "n".into(), ..NodeRow::default() };
+        let node = NodeRow {
+            node: "n".into(),
+            ..NodeRow::default()
+        };
         let instance = ServiceRow {
             node: "n".into(),
             id: "1".into(),

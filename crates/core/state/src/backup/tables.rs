@@ -18,12 +18,21 @@ pub(crate) struct BackupTables {
 impl BackupTables {
     /// These tables with only what a snapshot needs of a restore.
     pub fn for_view(&self) -> BackupTables {
-        let staged = self.staged.as_ref().map(|staged| Arc::new(staged.for_view()));
-        BackupTables { history: self.history.clone(), staged }
+        let staged = self
+            .staged
+            .as_ref()
+            .map(|staged| Arc::new(staged.for_view()));
+        BackupTables {
+            history: self.history.clone(),
+            staged,
+        }
     }
 
     pub fn load_progress(&mut self, progress: RestoreProgress) {
-        self.staged = Some(Arc::new(StagedRestore { progress, ..StagedRestore::default() }));
+        self.staged = Some(Arc::new(StagedRestore {
+            progress,
+            ..StagedRestore::default()
+        }));
     }
 
     pub fn load_row(&mut self, row: Row) {
@@ -34,7 +43,9 @@ impl BackupTables {
     }
 
     pub(super) fn take(&mut self, id: u64) -> Option<StagedRestore> {
-        self.staged.take_if(|staged| staged.progress.id == id).map(Arc::unwrap_or_clone)
+        self.staged
+            .take_if(|staged| staged.progress.id == id)
+            .map(Arc::unwrap_or_clone)
     }
 }
 

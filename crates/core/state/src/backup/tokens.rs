@@ -74,7 +74,10 @@ pub fn keep_needed(
     }
     let is_lost =
         |row: &&Arc<AclRow>| same_token(restored, row).is_none() && !usage.copied.contains(&row.id);
-    changes.removed = tokens(present).filter(is_lost).map(|row| label(row)).collect();
+    changes.removed = tokens(present)
+        .filter(is_lost)
+        .map(|row| label(row))
+        .collect();
     let added = tokens(restored).filter(|row| same_token(present, row).is_none());
     changes.added = added.map(|row| label(row)).collect();
     let orphans = tokens(restored).filter(|row| loses_method((present, row), restored, usage));
@@ -108,9 +111,13 @@ fn need(
     usage: &TokenUse,
     has_manager: bool,
 ) -> TokenNeed {
-    let Some(token) = row.token() else { return TokenNeed::Never };
-    let (fingerprint, usable) =
-        (fingerprint(token.secret.expose()), usable_version((present, row), restored));
+    let Some(token) = row.token() else {
+        return TokenNeed::Never;
+    };
+    let (fingerprint, usable) = (
+        fingerprint(token.secret.expose()),
+        usable_version((present, row), restored),
+    );
     if usable.is_some_and(|old| covers((restored, old), (present, row))) {
         TokenNeed::Never
     } else if fingerprint == usage.of_caller
@@ -161,7 +168,9 @@ fn is_lasting_manager(tables: &AclTables, row: &AclRow) -> bool {
 }
 
 fn tokens(tables: &AclTables) -> impl Iterator<Item = &Arc<AclRow>> {
-    tables.list(AclKind::Token).filter(|row| row.id != ANONYMOUS_ID)
+    tables
+        .list(AclKind::Token)
+        .filter(|row| row.id != ANONYMOUS_ID)
 }
 
 fn same_token<'a>(tables: &'a AclTables, row: &AclRow) -> Option<&'a Arc<AclRow>> {
@@ -180,7 +189,9 @@ fn label(row: &AclRow) -> String {
 fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
     let is_for_agents = |grant: &Grant| {
         matches!(grant.template(), Some((NODE | DNS_TEMPLATE, ..)))
-            || tables.linked(grant).is_some_and(|policy| is_new_node_policy(&policy.name))
+            || tables
+                .linked(grant)
+                .is_some_and(|policy| is_new_node_policy(&policy.name))
     };
     !may_write(tables, token, Resource::Acl)
         && (tables.all_grants(token).any(is_for_agents) || may_write(tables, token, Resource::Node))
@@ -197,12 +208,13 @@ fn may_write(tables: &AclTables, token: &AclRow, resource: Resource) -> bool {
 }
 
 fn rules<'a>(tables: &'a AclTables, token: &'a AclRow) -> impl Iterator<Item = &'a Rule> {
-    tables.all_grants(token).filter_map(|grant| tables.linked(grant)).flat_map(|row| {
-        match &row.details {
+    tables
+        .all_grants(token)
+        .filter_map(|grant| tables.linked(grant))
+        .flat_map(|row| match &row.details {
             Details::Policy(policy) => &policy.rules[..],
             _ => &[],
-        }
-    })
+        })
 }
 
 /// False if the token has gained a permission since the backup: a program may rely on it.
@@ -226,9 +238,16 @@ fn keep(
     old: Option<&AclRow>,
 ) {
     let grants = present.all_grants(row).filter_map(|grant| match grant {
-        Grant::Link { kind: AclKind::Policy, .. } => {
+        Grant::Link {
+            kind: AclKind::Policy,
+            ..
+        } => {
             let id = keep_policy(restored, written_after(present.linked(grant)?, saved_at));
-            Some(Grant::Link { kind: AclKind::Policy, id, name: String::new() })
+            Some(Grant::Link {
+                kind: AclKind::Policy,
+                id,
+                name: String::new(),
+            })
         }
         Grant::Link { .. } => None,
         other => Some(other.clone()),
@@ -250,22 +269,32 @@ fn keep(
 fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
     let (create_index, modify_index) = (after(row.create_index), after(row.modify_index));
-    AclRow { create_index, modify_index, ..row.clone() }
+    AclRow {
+        create_index,
+        modify_index,
+        ..row.clone()
+    }
 }
 
 /// Returns the id of a policy with the same rules: the backup's, or else a copy.
 fn keep_policy(restored: &mut AclTables, mut policy: AclRow) -> String {
-    let rivals =
-        [restored.get(AclKind::Policy, &policy.id), restored.named(AclKind::Policy, &policy.name)];
+    let rivals = [
+        restored.get(AclKind::Policy, &policy.id),
+        restored.named(AclKind::Policy, &policy.name),
+    ];
     let is_built_in = [MANAGEMENT_ID, READ_ONLY_ID].contains(&policy.id.as_str());
-    if let Some(same) =
-        rivals.iter().flatten().find(|it| is_built_in || it.details == policy.details)
+    if let Some(same) = rivals
+        .iter()
+        .flatten()
+        .find(|it| is_built_in || it.details == policy.details)
     {
         return same.id.clone();
     }
     if rivals.iter().any(Option::is_some) {
         let hash = digest(&policy).first_chunk().copied().unwrap_or_default();
-        policy.id = uuid::Builder::from_custom_bytes(hash).into_uuid().to_string();
+        policy.id = uuid::Builder::from_custom_bytes(hash)
+            .into_uuid()
+            .to_string();
         policy.name = kept_name(&policy.name, &policy.id);
     }
     let id = policy.id.clone();
@@ -288,11 +317,22 @@ mod tests {
                 datacenters: Vec::new(),
             };
             tables.put(
-                AclRow { name: name.into(), ..AclRow::new(name, Details::Policy(policy)) }.into(),
+                AclRow {
+                    name: name.into(),
+                    ..AclRow::new(name, Details::Policy(policy))
+                }
+                .into(),
             );
-            let grants =
-                vec![Grant::Link { kind: AclKind::Policy, id: name.into(), name: String::new() }];
-            let token = TokenDetails { secret: name.into(), grants, ..TokenDetails::default() };
+            let grants = vec![Grant::Link {
+                kind: AclKind::Policy,
+                id: name.into(),
+                name: String::new(),
+            }];
+            let token = TokenDetails {
+                secret: name.into(),
+                grants,
+                ..TokenDetails::default()
+            };
             tables.put(AclRow::new(name, Details::Token(token)).into());
         }
         tables
@@ -300,13 +340,21 @@ mod tests {
 
     fn reported(secrets: &[&str]) -> TokenUse {
         let of_agents = secrets.iter().map(|secret| fingerprint(secret)).collect();
-        TokenUse { of_agents, ..TokenUse::default() }
+        TokenUse {
+            of_agents,
+            ..TokenUse::default()
+        }
     }
 
     #[test]
     fn a_login_ends_with_its_method_unless_the_operator_or_a_node_needs_it() {
         use Resource::{Acl, Node, Service};
-        let logins = [("agent", Node), ("copy", Service), ("operator", Acl), ("web", Service)];
+        let logins = [
+            ("agent", Node),
+            ("copy", Service),
+            ("operator", Acl),
+            ("web", Service),
+        ];
         let mut present = tables(&[&logins[..], &[("root", Acl)]].concat());
         for (name, _) in logins {
             let mut row = AclRow::clone(present.token(&name.into()).unwrap());
@@ -326,11 +374,18 @@ mod tests {
         let method = Arc::new(AclRow::new("ci", Details::Method(method)));
         present.put(method.clone());
         let (of_caller, copied) = (fingerprint("operator"), ["copy".to_owned()].into());
-        let usage = TokenUse { of_caller, copied, ..reported(&["web"]) };
+        let usage = TokenUse {
+            of_caller,
+            copied,
+            ..reported(&["web"])
+        };
 
         let changes = keep_needed(&present, (&mut tables(&[("root", Acl)]), Index(0)), &usage);
         assert_eq!(changes.removed, ["web (auth method ci)"]);
-        assert_eq!(changes.kept, ["agent (auth method ci)", "operator (auth method ci)"]);
+        assert_eq!(
+            changes.kept,
+            ["agent (auth method ci)", "operator (auth method ci)"]
+        );
         assert_eq!(changes.without_method, changes.kept);
 
         let mut with_method = tables(&[("root", Acl)]);
@@ -354,19 +409,30 @@ mod tests {
         ]);
         let in_use = reported(&["sync"]);
         let mut restored = tables(&[("agent", Key), ("revoked", Key), ("root", Acl)]);
-        assert_eq!(at_risk(&present, &restored, &in_use), reported(&["admin", "other"]).of_agents);
+        assert_eq!(
+            at_risk(&present, &restored, &in_use),
+            reported(&["admin", "other"]).of_agents
+        );
         let changes = keep_needed(&present, (&mut restored, Index(50)), &in_use);
         let created = |name: &str| restored.token(&name.into()).unwrap().create_index;
         assert_eq!([created("agent"), created("sync")], [Index(0), Index(51)]);
         let names = [changes.kept, changes.removed, changes.added].map(|all| all.join(" "));
         assert_eq!(names, ["agent sync", "admin other", "revoked"]);
-        assert!(may_write(&restored, restored.token(&"agent".into()).unwrap(), Node));
+        assert!(may_write(
+            &restored,
+            restored.token(&"agent".into()).unwrap(),
+            Node
+        ));
         assert_ne!(
             restored.named(AclKind::Policy, "agent"),
             present.named(AclKind::Policy, "agent")
         );
 
-        let changes = keep_needed(&present, (&mut tables(&[("stranger", Acl)]), Index(0)), &in_use);
+        let changes = keep_needed(
+            &present,
+            (&mut tables(&[("stranger", Acl)]), Index(0)),
+            &in_use,
+        );
         assert_eq!(changes.kept, ["admin", "agent", "root", "sync"]);
     }
 
@@ -378,10 +444,15 @@ mod tests {
         assert_eq!(changes.kept, [NEW_NODE_POLICY]);
         let token = restored.token(&NEW_NODE_POLICY.into()).unwrap();
         assert!(
-            [Resource::Service, Resource::Key].iter().all(|it| may_write(&restored, token, *it))
+            [Resource::Service, Resource::Key]
+                .iter()
+                .all(|it| may_write(&restored, token, *it))
         );
         assert_eq!(
-            restored.list(AclKind::Policy).filter(|it| is_new_node_policy(&it.name)).count(),
+            restored
+                .list(AclKind::Policy)
+                .filter(|it| is_new_node_policy(&it.name))
+                .count(),
             2
         );
     }

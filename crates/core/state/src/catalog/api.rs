@@ -18,7 +18,10 @@ use crate::shared_strings::OtherFields;
 
 impl From<Node> for NodeRow {
     fn from(sent: Node) -> NodeRow {
-        let locality = |place: api::Locality| Locality { region: place.region, zone: place.zone };
+        let locality = |place: api::Locality| Locality {
+            region: place.region,
+            zone: place.zone,
+        };
         NodeRow {
             id: sent.id,
             node: sent.node.into(),
@@ -56,7 +59,10 @@ impl From<&NodeRow> for Node {
 
 impl From<ServiceAddress> for Address {
     fn from(sent: ServiceAddress) -> Address {
-        Address { address: sent.address.into(), port: sent.port }
+        Address {
+            address: sent.address.into(),
+            port: sent.port,
+        }
     }
 }
 
@@ -79,7 +85,10 @@ impl From<NodeService> for ServiceRow {
             tagged_addresses: take(&mut sent.tagged_addresses).map(Into::into),
             meta: take(&mut sent.meta).map(Into::into),
             port: take(&mut sent.port),
-            weights: Weights { passing: weights.passing, warning: weights.warning },
+            weights: Weights {
+                passing: weights.passing,
+                warning: weights.warning,
+            },
             create_index: Index(take(&mut sent.create_index)),
             modify_index: Index(take(&mut sent.modify_index)),
             proxy_destination: sent.proxy.destination_service_name.as_str().into(),
@@ -155,14 +164,26 @@ pub fn agent_service(row: &ServiceRow, datacenter: &str) -> AgentService {
 fn addresses(row: &ServiceRow) -> Option<BTreeMap<String, ServiceAddress>> {
     let shown = |(tag, tagged): (&str, &Address)| {
         let address = tagged.address.as_str().to_owned();
-        (tag.to_owned(), ServiceAddress { address, port: tagged.port })
+        (
+            tag.to_owned(),
+            ServiceAddress {
+                address,
+                port: tagged.port,
+            },
+        )
     };
-    let all = row.tagged_addresses.as_ref().filter(|all| !all.is_empty())?;
+    let all = row
+        .tagged_addresses
+        .as_ref()
+        .filter(|all| !all.is_empty())?;
     Some(all.iter().map(shown).collect_map())
 }
 
 fn weights(row: &ServiceRow) -> api::Weights {
-    api::Weights { passing: row.weights.passing, warning: row.weights.warning }
+    api::Weights {
+        passing: row.weights.passing,
+        warning: row.weights.warning,
+    }
 }
 
 impl From<HealthCheck> for CheckRow {

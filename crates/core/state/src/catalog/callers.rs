@@ -35,13 +35,22 @@ impl Callers {
         let service = service.folded();
         let first = (service.clone(), ServiceName::default());
         let pairs = self.0.starting_at(&first).map(|(pair, _)| pair);
-        pairs.take_while(move |(destination, _)| *destination == service).map(|(_, caller)| caller)
+        pairs
+            .take_while(move |(destination, _)| *destination == service)
+            .map(|(_, caller)| caller)
     }
 }
 
 fn destinations(endpoint: &ServiceRow) -> impl Iterator<Item = ServiceName> {
-    let upstreams = endpoint.other.read::<EndpointFields>().proxy.upstreams.unwrap_or_default();
-    upstreams.into_iter().map(|upstream| ServiceName::from(upstream.destination_name).folded())
+    let upstreams = endpoint
+        .other
+        .read::<EndpointFields>()
+        .proxy
+        .upstreams
+        .unwrap_or_default();
+    upstreams
+        .into_iter()
+        .map(|upstream| ServiceName::from(upstream.destination_name).folded())
 }
 
 #[derive(Default, Deserialize)]
@@ -76,7 +85,9 @@ mod tests {
     use crate::tests::strings_like;
 
     fn sidecar(id: &str, service: &str, upstreams: &[String]) -> ServiceRow {
-        let upstreams = upstreams.iter().map(|name| json!({ "DestinationName": name }));
+        let upstreams = upstreams
+            .iter()
+            .map(|name| json!({ "DestinationName": name }));
         let other = json!({ "Proxy": { "Upstreams": Vec::from_iter(upstreams) } });
         ServiceRow {
             id: id.into(),
@@ -90,7 +101,10 @@ mod tests {
     /// The id of a sidecar, and its new service and upstreams unless it is removed.
     fn step() -> impl Strategy<Value = (String, Option<(String, Vec<String>)>)> {
         let upstreams = prop::collection::vec(strings_like("[aAb]"), 0..3);
-        (strings_like("[1-4]"), prop::option::of((strings_like("[xXy]"), upstreams)))
+        (
+            strings_like("[1-4]"),
+            prop::option::of((strings_like("[xXy]"), upstreams)),
+        )
     }
 
     proptest! {

@@ -29,7 +29,9 @@ impl Consumer {
             Consumer::Passing | Consumer::Dns { only_passing: true } => {
                 *status != CheckStatus::Passing
             }
-            Consumer::Dns { only_passing: false } => *status == CheckStatus::Critical,
+            Consumer::Dns {
+                only_passing: false,
+            } => *status == CheckStatus::Critical,
         }
     }
 
@@ -37,7 +39,10 @@ impl Consumer {
     pub fn exclusion_reasons(self, instance: &Instance, tags: &[String]) -> Vec<Reason> {
         let missing = tags.iter().filter(|tag| !has_tag(&instance.service, tag));
         let missing = missing.map(|tag| Reason::MissingTag { tag: tag.clone() });
-        let checks = instance.checks.iter().filter(|row| self.excludes(&row.status));
+        let checks = instance
+            .checks
+            .iter()
+            .filter(|row| self.excludes(&row.status));
         missing.chain(checks.map(|row| reason(row))).collect()
     }
 
@@ -51,7 +56,10 @@ impl Consumer {
 }
 
 pub fn is_in_maintenance(instance: &Instance) -> bool {
-    instance.checks.iter().any(|check| is_maintenance(check.id.as_str()))
+    instance
+        .checks
+        .iter()
+        .any(|check| is_maintenance(check.id.as_str()))
 }
 
 /// The threshold in the metadata of an instance, as it was registered.
@@ -74,7 +82,12 @@ fn reason(check: &CheckRow) -> Reason {
 
 /// True if the instance has the tag, in any case.
 pub fn has_tag(service: &ServiceRow, tag: &str) -> bool {
-    service.tags.as_deref().unwrap_or_default().iter().any(|known| is_same_tag(known, tag))
+    service
+        .tags
+        .as_deref()
+        .unwrap_or_default()
+        .iter()
+        .any(|known| is_same_tag(known, tag))
 }
 
 /// Compares without copies: an instance may have thousands of tags.
@@ -92,9 +105,11 @@ mod tests {
 
     #[test]
     fn tags_are_the_same_in_any_case() {
-        for (one, other, expected) in
-            [("Web", "wEB", true), ("web", "webs", false), ("\u{dc}ber", "\u{fc}BER", true)]
-        {
+        for (one, other, expected) in [
+            ("Web", "wEB", true),
+            ("web", "webs", false),
+            ("\u{dc}ber", "\u{fc}BER", true),
+        ] {
             assert_eq!(is_same_tag(one, other), expected, "{one} {other}");
         }
     }
@@ -102,13 +117,29 @@ mod tests {
     #[test]
     fn each_consumer_excludes_its_states() {
         let other = CheckStatus::Other("purple".into());
-        let states = [CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical, other];
+        let states = [
+            CheckStatus::Passing,
+            CheckStatus::Warning,
+            CheckStatus::Critical,
+            other,
+        ];
         for (consumer, expected) in [
             (Consumer::Passing, [false, true, true, true]),
-            (Consumer::Dns { only_passing: false }, [false, false, true, false]),
-            (Consumer::Dns { only_passing: true }, [false, true, true, true]),
+            (
+                Consumer::Dns {
+                    only_passing: false,
+                },
+                [false, false, true, false],
+            ),
+            (
+                Consumer::Dns { only_passing: true },
+                [false, true, true, true],
+            ),
         ] {
-            assert_eq!(states.each_ref().map(|status| consumer.excludes(status)), expected);
+            assert_eq!(
+                states.each_ref().map(|status| consumer.excludes(status)),
+                expected
+            );
         }
     }
 }

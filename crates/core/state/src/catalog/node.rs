@@ -46,18 +46,35 @@ pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(),
     catalog.load_node(Arc::new(row));
     catalog.indexes.all.nodes = writer.index;
     catalog.indexes.set_node(&desired.node, writer.index);
-    writer.events.push(Event::Node { node: desired.node.clone(), removed: false });
+    writer.events.push(Event::Node {
+        node: desired.node.clone(),
+        removed: false,
+    });
     touch_instances_on(writer, &desired.node);
     Ok(())
 }
 
 /// Removes a node with its instances, checks and sessions.
 pub(crate) fn remove_node(writer: &mut Writer<'_>, node: &NodeName) {
-    let Some(row) = writer.tables.catalog.node(node).cloned() else { return };
-    for service in writer.tables.catalog.services_on(node).cloned().collect::<Vec<_>>() {
+    let Some(row) = writer.tables.catalog.node(node).cloned() else {
+        return;
+    };
+    for service in writer
+        .tables
+        .catalog
+        .services_on(node)
+        .cloned()
+        .collect::<Vec<_>>()
+    {
         remove_service(writer, node, &service.id);
     }
-    for check in writer.tables.catalog.checks_on(node).cloned().collect::<Vec<_>>() {
+    for check in writer
+        .tables
+        .catalog
+        .checks_on(node)
+        .cloned()
+        .collect::<Vec<_>>()
+    {
         remove_check(writer, node, &check.id);
     }
     let catalog = &mut writer.tables.catalog;
@@ -65,7 +82,10 @@ pub(crate) fn remove_node(writer: &mut Writer<'_>, node: &NodeName) {
     writer.tables.pushes.forget_node(node);
     catalog.indexes.all.nodes = writer.index;
     catalog.indexes.remove_node(node, writer.index);
-    writer.events.push(Event::Node { node: row.node.clone(), removed: true });
+    writer.events.push(Event::Node {
+        node: row.node.clone(),
+        removed: true,
+    });
     coordinate::remove_of_node(writer, node);
     session::end_for_node(writer, node);
 }
@@ -98,6 +118,8 @@ fn claim(tables: &Tables, desired: &NodeRow) -> Result<Option<Arc<NodeRow>>, Ref
 
 /// True if the node runs an agent that is alive.
 fn is_alive(tables: &Tables, node: &NodeRow) -> bool {
-    let check = tables.catalog.check(&node.node, &CheckId::from(SERF_HEALTH));
+    let check = tables
+        .catalog
+        .check(&node.node, &CheckId::from(SERF_HEALTH));
     check.is_some_and(|check| check.status != CheckStatus::Critical)
 }

@@ -33,7 +33,9 @@ impl Ord for Folded<'_> {
 
 #[cold]
 fn compare_unicode(one: &str, other: &str) -> Ordering {
-    NodeName::from(one).folded().cmp(&NodeName::from(other).folded())
+    NodeName::from(one)
+        .folded()
+        .cmp(&NodeName::from(other).folded())
 }
 
 impl PartialOrd for Folded<'_> {
@@ -73,17 +75,31 @@ order!(ByNode, |row: ServiceRow| -> (Folded<'a>, &'a str) {
     (Folded(row.node.as_str()), row.id.as_str())
 });
 
-order!(ByService, |row: ServiceRow| -> (Folded<'a>, Folded<'a>, &'a str) {
-    (Folded(row.service.as_str()), Folded(row.node.as_str()), row.id.as_str())
-});
+order!(
+    ByService,
+    |row: ServiceRow| -> (Folded<'a>, Folded<'a>, &'a str) {
+        (
+            Folded(row.service.as_str()),
+            Folded(row.node.as_str()),
+            row.id.as_str(),
+        )
+    }
+);
 
 order!(ChecksByNode, |row: CheckRow| -> (Folded<'a>, &'a str) {
     (Folded(row.node.as_str()), row.id.as_str())
 });
 
-order!(ByInstance, |row: CheckRow| -> (Folded<'a>, &'a str, &'a str) {
-    (Folded(row.node.as_str()), row.service_id.as_str(), row.id.as_str())
-});
+order!(
+    ByInstance,
+    |row: CheckRow| -> (Folded<'a>, &'a str, &'a str) {
+        (
+            Folded(row.node.as_str()),
+            row.service_id.as_str(),
+            row.id.as_str(),
+        )
+    }
+);
 
 #[cfg(test)]
 mod tests {

@@ -121,13 +121,19 @@ pub struct Instance {
 impl Instance {
     /// True if any check of it or of its node is not passing.
     pub fn is_failing(&self) -> bool {
-        self.checks.iter().any(|check| Consumer::Passing.excludes(&check.status))
+        self.checks
+            .iter()
+            .any(|check| Consumer::Passing.excludes(&check.status))
     }
 
     /// The same with one status in place of its checks.
     pub fn status(&self) -> InstanceStatus {
         let status = CheckStatus::of_all(self.checks.iter());
-        InstanceStatus { node: self.node.clone(), service: self.service.clone(), status }
+        InstanceStatus {
+            node: self.node.clone(),
+            service: self.service.clone(),
+            status,
+        }
     }
 }
 
@@ -177,14 +183,23 @@ pub enum CatalogBody {
 impl From<Catalog> for CatalogQuery {
     /// All of it, in the store's order.
     fn from(what: Catalog) -> CatalogQuery {
-        CatalogQuery { what, node_meta: BTreeMap::new(), filter: None, near: None }
+        CatalogQuery {
+            what,
+            node_meta: BTreeMap::new(),
+            filter: None,
+            near: None,
+        }
     }
 }
 
 impl CatalogQuery {
     /// Every instance of a service.
     pub fn service(service: ServiceName) -> CatalogQuery {
-        Catalog::Service(ServiceRead { service, ..ServiceRead::default() }).into()
+        Catalog::Service(ServiceRead {
+            service,
+            ..ServiceRead::default()
+        })
+        .into()
     }
 
     /// The topics that end a wait for another answer. Changes of coordinates wake no query, and

@@ -11,7 +11,12 @@ use crate::store::Writer;
 /// An instance was added, removed or changed: call it for the row before and for the row after,
 /// when the tables hold the new state.
 pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
-    let Writer { tables, index, events, .. } = writer;
+    let Writer {
+        tables,
+        index,
+        events,
+        ..
+    } = writer;
     let (catalog, index) = (&mut tables.catalog, *index);
     if catalog.first_instance(&row.service).is_some() {
         catalog.indexes.set_service(&row.service, index);
@@ -37,7 +42,11 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
 
 /// A check of an instance changed.
 pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
-    writer.tables.catalog.indexes.set_service(&row.service, writer.index);
+    writer
+        .tables
+        .catalog
+        .indexes
+        .set_service(&row.service, writer.index);
     if let Some(service) = row.connect_destination() {
         touch_mesh(writer, service);
     }
@@ -52,9 +61,15 @@ pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
     }
     let rows = || writer.tables.catalog.services_on(node);
     let services = rows().map(|row| row.service.folded()).collect_set();
-    let destinations = rows().filter_map(|row| row.connect_destination()).collect_set();
+    let destinations = rows()
+        .filter_map(|row| row.connect_destination())
+        .collect_set();
     for service in services {
-        writer.tables.catalog.indexes.set_service(&service, writer.index);
+        writer
+            .tables
+            .catalog
+            .indexes
+            .set_service(&service, writer.index);
         writer.events.push(Event::ServiceTouched { service });
     }
     for service in destinations {
@@ -63,7 +78,11 @@ pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
 }
 
 fn touch_mesh(writer: &mut Writer<'_>, service: ServiceName) {
-    writer.tables.catalog.indexes.set_connect(&service, writer.index);
+    writer
+        .tables
+        .catalog
+        .indexes
+        .set_connect(&service, writer.index);
     writer.events.push(Event::MeshTouched { service });
 }
 
@@ -83,15 +102,28 @@ mod tests {
         let mut tables = Tables::default();
         tables.system.level = level;
         let mut writer = Writer::new(&mut tables, Index(1));
-        put_node(&mut writer, &NodeRow { node: node.clone(), ..NodeRow::default() }).unwrap();
+        put_node(
+            &mut writer,
+            &NodeRow {
+                node: node.clone(),
+                ..NodeRow::default()
+            },
+        )
+        .unwrap();
         for name in ["web", "db"] {
-            let row = ServiceRow { service: name.into(), ..ServiceRow::default() };
+            let row = ServiceRow {
+                service: name.into(),
+                ..ServiceRow::default()
+            };
             put_service(&mut writer, &node, &row).unwrap();
         }
 
         let mut writer = Writer::new(&mut tables, Index(2));
         for id in ["disk", "load", "memory"] {
-            let row = CheckRow { id: id.into(), ..CheckRow::default() };
+            let row = CheckRow {
+                id: id.into(),
+                ..CheckRow::default()
+            };
             put_check(&mut writer, &node, &row).unwrap();
         }
         let is_touch = |event: &&Event| matches!(event, Event::ServiceTouched { .. });

@@ -37,7 +37,11 @@ pub(crate) fn body(tables: &Tables, query: &CatalogQuery, rights: &RowFilter<'_>
         budget: Budget::default(),
     };
     let found = reading.body();
-    if reading.budget.is_exceeded() { CatalogBody::TooCostly } else { found }
+    if reading.budget.is_exceeded() {
+        CatalogBody::TooCostly
+    } else {
+        found
+    }
 }
 
 /// The same from the instances of its service or from all nodes, as far as the caller may read
@@ -66,7 +70,11 @@ pub(crate) fn body_of_rows<'a>(
         }
         _ => return None,
     };
-    Some(if reading.budget.is_exceeded() { CatalogBody::TooCostly } else { found })
+    Some(if reading.budget.is_exceeded() {
+        CatalogBody::TooCostly
+    } else {
+        found
+    })
 }
 
 /// The indexes of a read, without its answer.
@@ -102,7 +110,11 @@ pub(crate) fn index_without_wait(
 fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
     let indexes = &tables.indexes;
     let with_nodes = |index: Index| {
-        if query.reads_nodes() { index.max(indexes.all.nodes) } else { index }
+        if query.reads_nodes() {
+            index.max(indexes.all.nodes)
+        } else {
+            index
+        }
     };
     match &query.what {
         Catalog::Nodes => indexes.all.nodes,
@@ -123,7 +135,11 @@ fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
         | Catalog::NodeInfo(_)
         | Catalog::Dump
         | Catalog::Neighbourhood(_)
-        | Catalog::Census => indexes.all.nodes.max(indexes.all.services).max(indexes.all.checks),
+        | Catalog::Census => indexes
+            .all
+            .nodes
+            .max(indexes.all.services)
+            .max(indexes.all.checks),
         Catalog::Ingress(_) | Catalog::Nothing => Index(0),
     }
 }
@@ -155,7 +171,10 @@ impl Reading<'_> {
                 CatalogBody::InstanceStatuses(Vec::new())
             }
             Catalog::Census => CatalogBody::NodeInfos(
-                self.tables.all_nodes().map(|node| self.census(&node.node)).collect(),
+                self.tables
+                    .all_nodes()
+                    .map(|node| self.census(&node.node))
+                    .collect(),
             ),
             Catalog::VirtualAddress(name) if !self.rights.shows(Resource::Service, name) => {
                 CatalogBody::Address(None)
@@ -230,8 +249,18 @@ impl Reading<'_> {
         };
         NodeInfo {
             node: Arc::default(),
-            services: self.tables.services_on(node).map(service).map(Arc::new).collect(),
-            checks: self.tables.checks_on(node).map(check).map(Arc::new).collect(),
+            services: self
+                .tables
+                .services_on(node)
+                .map(service)
+                .map(Arc::new)
+                .collect(),
+            checks: self
+                .tables
+                .checks_on(node)
+                .map(check)
+                .map(Arc::new)
+                .collect(),
         }
     }
 
@@ -243,8 +272,15 @@ impl Reading<'_> {
     }
 
     fn node(&self, name: &NodeName) -> Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)> {
-        let node = self.tables.node(name).filter(|row| self.shows_node(row))?.clone();
-        let rows = self.tables.services_on(name).filter(|row| self.rights.shows_instance(row));
+        let node = self
+            .tables
+            .node(name)
+            .filter(|row| self.shows_node(row))?
+            .clone();
+        let rows = self
+            .tables
+            .services_on(name)
+            .filter(|row| self.rights.shows_instance(row));
         let rows = rows.filter(|row| self.passes(row));
         Some((node, rows.cloned().collect()))
     }
@@ -252,11 +288,18 @@ impl Reading<'_> {
     fn names(&self) -> BTreeMap<ServiceName, Vec<String>> {
         let mut names: BTreeMap<ServiceName, Vec<String>> = BTreeMap::new();
         let mut seen: BTreeSet<(&ServiceName, &String)> = BTreeSet::new();
-        let rows = self.tables.all_services().filter(|row| self.rights.shows_instance(row));
+        let rows = self
+            .tables
+            .all_services()
+            .filter(|row| self.rights.shows_instance(row));
         for row in rows.filter(|row| self.wants_node(&row.node) && self.wants_instance(row)) {
             let tags = names.entry(row.service.clone()).or_default();
             let row_tags = row.tags.as_deref().unwrap_or_default().iter();
-            tags.extend(row_tags.filter(|tag| seen.insert((&row.service, tag))).cloned());
+            tags.extend(
+                row_tags
+                    .filter(|tag| seen.insert((&row.service, tag)))
+                    .cloned(),
+            );
         }
         names
     }
@@ -324,8 +367,10 @@ impl Reading<'_> {
             IpAddr::V4(_) => text == printed,
             IpAddr::V6(_) => text.contains(':') && text.parse() == Ok(address),
         };
-        if let Some(node) =
-            self.tables.all_nodes().find(|node| is_it(&node.address) && self.shows_node(node))
+        if let Some(node) = self
+            .tables
+            .all_nodes()
+            .find(|node| is_it(&node.address) && self.shows_node(node))
         {
             return Some((node.clone(), Vec::new()));
         }
@@ -333,7 +378,10 @@ impl Reading<'_> {
             .tables
             .all_services()
             .find(|service| is_it(&service.address) && self.rights.shows_instance(service))?;
-        Some((self.tables.node(&service.node)?.clone(), vec![service.clone()]))
+        Some((
+            self.tables.node(&service.node)?.clone(),
+            vec![service.clone()],
+        ))
     }
 
     fn checks<'a>(&self, rows: impl Iterator<Item = &'a Arc<CheckRow>>) -> Vec<Arc<CheckRow>> {
@@ -360,15 +408,28 @@ impl Reading<'_> {
 
     /// The only nodes whose checks can pass the filter, in lower case.
     fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
-        let filter = self.query.filter.as_ref().filter(|_| self.rights.shows_whole_catalog())?;
+        let filter = self
+            .query
+            .filter
+            .as_ref()
+            .filter(|_| self.rights.shows_whole_catalog())?;
         let names = filter.possible_values(&["Node"])?;
-        Some(names.into_iter().map(|name| NodeName::from(name).folded()).collect_set())
+        Some(
+            names
+                .into_iter()
+                .map(|name| NodeName::from(name).folded())
+                .collect_set(),
+        )
     }
 
     fn service_checks(&self, service: &ServiceName) -> Vec<Arc<CheckRow>> {
-        let rows = self.tables.instances(service).filter(|row| self.wants_node(&row.node));
-        let mut checks: Vec<_> =
-            rows.flat_map(|row| self.tables.checks_of(&row.node, &row.id)).collect();
+        let rows = self
+            .tables
+            .instances(service)
+            .filter(|row| self.wants_node(&row.node));
+        let mut checks: Vec<_> = rows
+            .flat_map(|row| self.tables.checks_of(&row.node, &row.id))
+            .collect();
         checks.sort_by_cached_key(|check| (check.node.folded(), check.id.clone()));
         self.checks(checks.into_iter())
     }
@@ -399,16 +460,25 @@ impl Reading<'_> {
     fn has_tags(&self, service: &ServiceRow, wanted: &[String]) -> bool {
         let tag_count = service.tags.as_ref().map_or(0, |tags| tags.len());
         let steps = u64::try_from(tag_count).unwrap_or(u64::MAX);
-        wanted.iter().all(|tag| self.budget.spend(steps) && has_tag(service, tag))
+        wanted
+            .iter()
+            .all(|tag| self.budget.spend(steps) && has_tag(service, tag))
     }
 
     fn passes(&self, row: &impl Serialize) -> bool {
-        self.query.filter.as_ref().is_none_or(|filter| filter.matches(row, &self.budget))
+        self.query
+            .filter
+            .as_ref()
+            .is_none_or(|filter| filter.matches(row, &self.budget))
     }
 
     fn wants_node(&self, node: &NodeName) -> bool {
         let meta = &self.query.node_meta;
-        meta.is_empty() || self.tables.node(node).is_some_and(|node| has_meta(node, meta))
+        meta.is_empty()
+            || self
+                .tables
+                .node(node)
+                .is_some_and(|node| has_meta(node, meta))
     }
 
     /// True if an instance and its node pass the filter.

@@ -65,7 +65,10 @@ pub struct Weights {
 
 impl Default for Weights {
     fn default() -> Weights {
-        Weights { passing: 1, warning: 1 }
+        Weights {
+            passing: 1,
+            warning: 1,
+        }
     }
 }
 
@@ -220,7 +223,11 @@ mod tests {
     /// byte: one more would cost 16 for each instance.
     #[test]
     fn rows_stay_small() {
-        assert!(size_of::<ServiceRow>() <= 216, "{}", size_of::<ServiceRow>());
+        assert!(
+            size_of::<ServiceRow>() <= 216,
+            "{}",
+            size_of::<ServiceRow>()
+        );
         assert!(size_of::<CheckRow>() <= 264, "{}", size_of::<CheckRow>());
         assert!(size_of::<Instance>() <= 40, "{}", size_of::<Instance>());
     }

@@ -21,7 +21,12 @@ impl StatusChanges {
     /// The status changes of a check with this status after an entry of this time.
     pub(super) fn after(old: Option<&CheckRow>, status: &CheckStatus, wall_ms: u64) -> Self {
         let now_s = u32::try_from(wall_ms / 1000).unwrap_or_default();
-        let Some(old) = old else { return StatusChanges { created_s: now_s, changed_s: [0; 4] } };
+        let Some(old) = old else {
+            return StatusChanges {
+                created_s: now_s,
+                changed_s: [0; 4],
+            };
+        };
         let mut changes = old.changes;
         if old.status != *status {
             changes.changed_s.rotate_right(1);
@@ -36,7 +41,9 @@ impl StatusChanges {
     }
 
     pub fn is_flapping(self, now_s: u32) -> bool {
-        self.changed_s.iter().all(|at| *at > now_s.saturating_sub(FLAPPING_PERIOD_S))
+        self.changed_s
+            .iter()
+            .all(|at| *at > now_s.saturating_sub(FLAPPING_PERIOD_S))
     }
 }
 

@@ -53,7 +53,9 @@ impl CatalogTables {
 
     /// The node of an id, in any case.
     pub fn node_by_id(&self, id: &str) -> Option<&Arc<NodeRow>> {
-        self.node_ids.get(&id.to_lowercase()).and_then(|name| self.node(name))
+        self.node_ids
+            .get(&id.to_lowercase())
+            .and_then(|name| self.node(name))
     }
 
     /// One service instance.
@@ -76,7 +78,8 @@ impl CatalogTables {
 impl CatalogTables {
     pub(crate) fn load_node(&mut self, row: Arc<NodeRow>) {
         if !row.id.is_empty() {
-            self.node_ids.insert(row.id.to_lowercase(), row.node.clone());
+            self.node_ids
+                .insert(row.id.to_lowercase(), row.node.clone());
         }
         self.nodes.insert(row.node.folded(), row);
     }
@@ -106,7 +109,8 @@ impl CatalogTables {
             self.by_connect.insert((destination, key));
         }
         self.backup_bytes.add(&row);
-        self.backup_bytes.remove(self.services.insert(&row).as_ref());
+        self.backup_bytes
+            .remove(self.services.insert(&row).as_ref());
         row
     }
 
@@ -150,7 +154,9 @@ impl CatalogTables {
         if row.other.0.is_empty() {
             row.other = OtherFields::default();
         }
-        let Some(service) = self.service(&row.node, &row.service_id) else { return };
+        let Some(service) = self.service(&row.node, &row.service_id) else {
+            return;
+        };
         row.service_id = service.id.clone();
         row.service_name.share(&service.service);
         share_some(&mut row.service_tags, service.tags.as_ref());
@@ -164,11 +170,14 @@ impl CatalogTables {
 
     pub(crate) fn unload_service(&mut self, node: &NodeName, id: &ServiceId) {
         let key = (node.folded(), id.clone());
-        let Some(row) = self.service(node, id).cloned() else { return };
+        let Some(row) = self.service(node, id).cloned() else {
+            return;
+        };
         self.services.remove(&row);
         self.backup_bytes.remove(Some(&row));
         self.by_service.remove(&row);
-        self.capitalised.remove(&(row.service.folded(), key.clone()));
+        self.capitalised
+            .remove(&(row.service.folded(), key.clone()));
         if let Some(destination) = row.connect_destination() {
             self.callers.remove(&row, &destination);
             self.by_connect.remove(&(destination.clone(), key));
@@ -199,7 +208,9 @@ impl CatalogTables {
 
     /// The checks that do not pass, each with the name of its node in lower case.
     pub(crate) fn failing_checks(&self) -> impl Iterator<Item = (&NodeName, &Arc<CheckRow>)> {
-        self.failing.iter().filter_map(|(node, id)| Some((node, self.check(node, id)?)))
+        self.failing
+            .iter()
+            .filter_map(|(node, id)| Some((node, self.check(node, id)?)))
     }
 
     /// The checks on a node that do not pass, by id.
@@ -219,13 +230,19 @@ impl CatalogTables {
 
     /// The instances on a node, by id.
     pub fn services_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<ServiceRow>> + use<'_> {
-        let (rows, node) = (self.services.starting_at((Folded(node.as_str()), "")), node.clone());
+        let (rows, node) = (
+            self.services.starting_at((Folded(node.as_str()), "")),
+            node.clone(),
+        );
         rows.take_while(move |row| Folded(row.node.as_str()) == Folded(node.as_str()))
     }
 
     /// The node checks and service checks on a node, by id.
     pub fn checks_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CheckRow>> + use<'_> {
-        let (rows, node) = (self.checks.starting_at((Folded(node.as_str()), "")), node.clone());
+        let (rows, node) = (
+            self.checks.starting_at((Folded(node.as_str()), "")),
+            node.clone(),
+        );
         rows.take_while(move |row| Folded(row.node.as_str()) == Folded(node.as_str()))
     }
 
@@ -235,7 +252,9 @@ impl CatalogTables {
         node: &NodeName,
         id: &ServiceId,
     ) -> impl Iterator<Item = &Arc<CheckRow>> + use<'_> {
-        let rows = self.checks_of.starting_at((Folded(node.as_str()), id.as_str(), ""));
+        let rows = self
+            .checks_of
+            .starting_at((Folded(node.as_str()), id.as_str(), ""));
         let (node, id) = (node.clone(), id.clone());
         rows.take_while(move |row| {
             row.service_id == id && Folded(row.node.as_str()) == Folded(node.as_str())
@@ -247,7 +266,9 @@ impl CatalogTables {
         &self,
         service: &ServiceName,
     ) -> impl Iterator<Item = &Arc<ServiceRow>> + use<'_> {
-        let rows = self.by_service.starting_at((Folded(service.as_str()), Folded(""), ""));
+        let rows = self
+            .by_service
+            .starting_at((Folded(service.as_str()), Folded(""), ""));
         let service = service.clone();
         rows.take_while(move |row| Folded(row.service.as_str()) == Folded(service.as_str()))
     }
@@ -272,7 +293,12 @@ impl CatalogTables {
     pub(super) fn neighbourhood(&self, wanted: &Neighbourhood) -> Vec<&Arc<ServiceRow>> {
         let mut served = Vec::from_iter(&wanted.services);
         if wanted.has_callers {
-            served.extend(wanted.services.iter().flat_map(|name| self.callers.of(name)));
+            served.extend(
+                wanted
+                    .services
+                    .iter()
+                    .flat_map(|name| self.callers.of(name)),
+            );
         }
         served.order();
         served.dedup();
@@ -305,7 +331,11 @@ impl CatalogTables {
             let of_service = self.checks_of(&service.node, &service.id);
             let mut checks = SmallVec::with_capacity(of_node.len() + 1);
             checks.extend(of_node.iter().copied().chain(of_service).cloned());
-            Some(Instance { node: node.clone(), service: service.clone(), checks })
+            Some(Instance {
+                node: node.clone(),
+                service: service.clone(),
+                checks,
+            })
         })
     }
 
@@ -328,7 +358,11 @@ impl CatalogTables {
             };
             let own = CheckStatus::of_all(self.checks_of(&service.node, &service.id));
             let status = of_node.clone().max(own);
-            Some(InstanceStatus { node: node.clone(), service: service.clone(), status })
+            Some(InstanceStatus {
+                node: node.clone(),
+                service: service.clone(),
+                status,
+            })
         })
     }
 }

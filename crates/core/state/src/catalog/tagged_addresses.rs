@@ -19,7 +19,9 @@ pub struct TaggedAddresses(Arc<Vec<(Text, Address)>>);
 impl TaggedAddresses {
     /// The address under a tag.
     pub fn get(&self, tag: &str) -> Option<&Address> {
-        self.0.get(self.position(tag).ok()?).map(|(_, address)| address)
+        self.0
+            .get(self.position(tag).ok()?)
+            .map(|(_, address)| address)
     }
 
     /// The addresses, ascending by tag.
@@ -57,7 +59,9 @@ impl TaggedAddresses {
 
 impl<A: Into<Address>> From<BTreeMap<String, A>> for TaggedAddresses {
     fn from(map: BTreeMap<String, A>) -> TaggedAddresses {
-        let pairs = map.into_iter().map(|(tag, address)| (tag.into(), address.into()));
+        let pairs = map
+            .into_iter()
+            .map(|(tag, address)| (tag.into(), address.into()));
         TaggedAddresses::of_ascending(pairs)
     }
 }
@@ -91,8 +95,10 @@ mod tests {
     const TAG: &str = "[ab]{0,2}|a tag of more than 15 bytes";
 
     fn address() -> impl Strategy<Value = Address> {
-        (strings_like("[0-9.]{0,20}"), any::<i64>())
-            .prop_map(|(address, port)| Address { address: address.into(), port })
+        (strings_like("[0-9.]{0,20}"), any::<i64>()).prop_map(|(address, port)| Address {
+            address: address.into(),
+            port,
+        })
     }
 
     proptest! {

@@ -32,7 +32,9 @@ pub(crate) struct VirtualAddresses {
 
 impl VirtualAddresses {
     pub fn address(&self, service: &ServiceName) -> Option<Ipv4Addr> {
-        self.of.get(&service.folded()).map(|number| Ipv4Addr::from(NETWORK + number))
+        self.of
+            .get(&service.folded())
+            .map(|number| Ipv4Addr::from(NETWORK + number))
     }
 
     /// The number of a service, or the lowest free one.
@@ -59,7 +61,9 @@ impl VirtualAddresses {
         if (1..=NUMBER_MAX).contains(&wanted) {
             self.take(service, wanted);
         }
-        let Some(number) = self.number_for(service) else { return 0 };
+        let Some(number) = self.number_for(service) else {
+            return 0;
+        };
         self.take(service, number);
         let count = self.pinned.entry(service.clone()).or_default();
         *count = count.saturating_add(1);
@@ -101,8 +105,12 @@ impl VirtualAddresses {
         if self.pinned.contains_key(service) {
             return;
         }
-        let Some(number) = self.of.remove(service) else { return };
-        let Some((first, last)) = self.run_up_to(number) else { return };
+        let Some(number) = self.of.remove(service) else {
+            return;
+        };
+        let Some((first, last)) = self.run_up_to(number) else {
+            return;
+        };
         self.runs.remove(&first);
         if first < number {
             self.runs.insert(first, number - 1);
@@ -113,23 +121,36 @@ impl VirtualAddresses {
     }
 
     fn is_used(&self, number: u32) -> bool {
-        self.run_up_to(number).is_some_and(|(_, last)| number <= last)
+        self.run_up_to(number)
+            .is_some_and(|(_, last)| number <= last)
     }
 
     /// The last run that begins at or before a number.
     fn run_up_to(&self, number: u32) -> Option<(u32, u32)> {
-        self.runs.last_before(&(number + 1)).map(|(first, last)| (*first, *last))
+        self.runs
+            .last_before(&(number + 1))
+            .map(|(first, last)| (*first, *last))
     }
 }
 
 /// Adds the virtual address of its service to the row of a mesh endpoint, with the endpoint's own
 /// port.
 pub(super) fn put_on(tables: &CatalogTables, row: &mut ServiceRow) {
-    let Some(destination) = row.connect_destination() else { return };
-    let Some(number) = tables.virtuals.number_for(&destination) else { return };
+    let Some(destination) = row.connect_destination() else {
+        return;
+    };
+    let Some(number) = tables.virtuals.number_for(&destination) else {
+        return;
+    };
     let address = Ipv4Addr::from(NETWORK + number).to_string().into();
     let all = row.tagged_addresses.get_or_insert_default();
-    all.insert(VIRTUAL_TAG, Address { address, port: row.port });
+    all.insert(
+        VIRTUAL_TAG,
+        Address {
+            address,
+            port: row.port,
+        },
+    );
 }
 
 fn number_on(row: &ServiceRow) -> Option<u32> {

@@ -17,10 +17,12 @@ pub fn translate_body(body: &mut CatalogBody) {
         CatalogBody::Node(Some((node, services))) => translate(node, services),
         CatalogBody::Instances(all) => all.iter_mut().for_each(translate_instance),
         CatalogBody::InstanceStatuses(all) => {
-            all.iter_mut().for_each(|it| translate(&mut it.node, [&mut it.service]));
+            all.iter_mut()
+                .for_each(|it| translate(&mut it.node, [&mut it.service]));
         }
         CatalogBody::NodeInfos(all) => {
-            all.iter_mut().for_each(|it| translate(&mut it.node, &mut it.services));
+            all.iter_mut()
+                .for_each(|it| translate(&mut it.node, &mut it.services));
         }
         CatalogBody::Node(None)
         | CatalogBody::Services(_)
@@ -46,7 +48,10 @@ pub fn translate_row(row: &mut Row) {
 
 /// The address of a node for other datacenters, if it has one.
 pub fn wan_address(node: &NodeRow) -> Option<&str> {
-    node.tagged_addresses.as_ref()?.get(WAN).filter(|address| !address.is_empty())
+    node.tagged_addresses
+        .as_ref()?
+        .get(WAN)
+        .filter(|address| !address.is_empty())
 }
 
 fn translate<'a>(
@@ -57,7 +62,11 @@ fn translate<'a>(
         Arc::make_mut(node).address = address;
     }
     for service in services {
-        let Some(wan) = service.tagged_addresses.as_ref().and_then(|all| all.get(WAN)).cloned()
+        let Some(wan) = service
+            .tagged_addresses
+            .as_ref()
+            .and_then(|all| all.get(WAN))
+            .cloned()
         else {
             continue;
         };

@@ -41,13 +41,19 @@ pub(crate) struct WatchIndexes {
 impl WatchIndexes {
     /// The index of a service; without instances, one that a new registration will exceed.
     pub fn of_service(&self, service: &ServiceName) -> Index {
-        self.by_service.get(&service.folded()).copied().unwrap_or_else(|| self.absent())
+        self.by_service
+            .get(&service.folded())
+            .copied()
+            .unwrap_or_else(|| self.absent())
     }
 
     /// The same for its checks, if the query has only those on some nodes.
     pub fn of_service_checks(&self, service: &ServiceName) -> Index {
         let all = || self.all.nodes.max(self.all.services).max(self.all.checks);
-        self.by_service.get(&service.folded()).copied().unwrap_or_else(all)
+        self.by_service
+            .get(&service.folded())
+            .copied()
+            .unwrap_or_else(all)
     }
 
     /// The index of a service's mesh endpoints; without any, that of the service as long as no
@@ -74,12 +80,19 @@ impl WatchIndexes {
 
     /// The index of a node with its services.
     pub fn of_node(&self, node: &NodeName) -> Index {
-        self.by_node.get(&node.folded()).copied().unwrap_or(self.all.node_extinct)
+        self.by_node
+            .get(&node.folded())
+            .copied()
+            .unwrap_or(self.all.node_extinct)
     }
 
     /// The topic of the changes that move the index of a service without instances.
     pub fn topic_of_absent(&self) -> Topic {
-        if self.all.extinct == Index(0) { Topic::Services } else { Topic::ServiceRemoved }
+        if self.all.extinct == Index(0) {
+            Topic::Services
+        } else {
+            Topic::ServiceRemoved
+        }
     }
 
     fn absent(&self) -> Index {

@@ -108,7 +108,10 @@ fn apply_register(writer: &mut Writer<'_>, register: &Register) -> Result<(), Re
     if let Some(service) = &register.service {
         put_service(writer, node, service)?;
     }
-    register.checks.iter().try_for_each(|check| put_check(writer, node, check))
+    register
+        .checks
+        .iter()
+        .try_for_each(|check| put_check(writer, node, check))
 }
 
 /// Refuses a registration with a check of another node, or of an instance that neither the node
@@ -201,7 +204,12 @@ pub(crate) fn put_service(
 
 fn service_event(row: &ServiceRow, service: &ServiceName, removed: bool) -> Event {
     let (node, id) = (row.node.clone(), row.id.clone());
-    Event::Service { node, id, service: service.clone(), removed }
+    Event::Service {
+        node,
+        id,
+        service: service.clone(),
+        removed,
+    }
 }
 
 /// An instance moved to another service: queries find its checks there from now on. The checks keep
@@ -209,7 +217,12 @@ fn service_event(row: &ServiceRow, service: &ServiceName, removed: bool) -> Even
 ///
 /// Source: recording random/agent2.
 fn touch_checks_of(writer: &mut Writer<'_>, row: &ServiceRow) {
-    let Writer { tables, index, events, .. } = writer;
+    let Writer {
+        tables,
+        index,
+        events,
+        ..
+    } = writer;
     let events_before = events.len();
     let checks = tables.catalog.checks_of(&row.node, &row.id);
     events.extend(checks.map(|check| check_event(check, Some(row), false)));
@@ -245,7 +258,9 @@ pub(crate) fn put_check(
         row.service_tags = None;
         None
     } else {
-        let found = catalog.service(node, &row.service_id).ok_or(Refusal::MissingService)?;
+        let found = catalog
+            .service(node, &row.service_id)
+            .ok_or(Refusal::MissingService)?;
         row.service_name = found.service.clone();
         row.service_tags = found.tags.clone();
         Some(found.clone())
@@ -276,7 +291,9 @@ pub(crate) fn put_check(
 /// Removes an instance with its checks.
 pub(crate) fn remove_service(writer: &mut Writer<'_>, node: &NodeName, id: &ServiceId) {
     let catalog = &writer.tables.catalog;
-    let Some(row) = catalog.service(node, id).cloned() else { return };
+    let Some(row) = catalog.service(node, id).cloned() else {
+        return;
+    };
     for check in catalog.checks_of(node, id).cloned().collect::<Vec<_>>() {
         remove_check(writer, node, &check.id);
     }
@@ -287,8 +304,14 @@ pub(crate) fn remove_service(writer: &mut Writer<'_>, node: &NodeName, id: &Serv
 
 /// Removes a check and ends the sessions that depend on it.
 pub(crate) fn remove_check(writer: &mut Writer<'_>, node: &NodeName, id: &CheckId) {
-    let Some(row) = writer.tables.catalog.unload_check(node, id) else { return };
-    let instance = writer.tables.catalog.service(node, &row.service_id).cloned();
+    let Some(row) = writer.tables.catalog.unload_check(node, id) else {
+        return;
+    };
+    let instance = writer
+        .tables
+        .catalog
+        .service(node, &row.service_id)
+        .cloned();
     touch_check(writer, &row, instance.as_deref(), true);
     session::end_for_check(writer, node, id);
 }
@@ -310,13 +333,26 @@ fn touch_check(
 
 fn check_event(row: &CheckRow, instance: Option<&ServiceRow>, removed: bool) -> Event {
     let service = instance.map(|instance| instance.service.clone());
-    Event::Check { node: row.node.clone(), id: row.id.clone(), service, removed }
+    Event::Check {
+        node: row.node.clone(),
+        id: row.id.clone(),
+        service,
+        removed,
+    }
 }
 
 pub(crate) fn service_id_of(service: &ServiceRow) -> ServiceId {
-    if service.id.is_empty() { service.service.as_str().into() } else { service.id.clone() }
+    if service.id.is_empty() {
+        service.service.as_str().into()
+    } else {
+        service.id.clone()
+    }
 }
 
 pub(crate) fn check_id_of(check: &CheckRow) -> CheckId {
-    if check.id.is_empty() { check.name.as_str().into() } else { check.id.clone() }
+    if check.id.is_empty() {
+        check.name.as_str().into()
+    } else {
+        check.id.clone()
+    }
 }

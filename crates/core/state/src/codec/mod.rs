@@ -69,7 +69,10 @@ pub enum CodecError {
 /// The bytes of an entry, without its position.
 pub fn encode_entry(stamp: &Stamp, command: &Command) -> Bytes {
     let bytes = encode(&(stamp, command), usize::MAX).unwrap_or_default();
-    assert!(!bytes.is_empty(), "an entry encodes: its types have no failing serialiser");
+    assert!(
+        !bytes.is_empty(),
+        "an entry encodes: its types have no failing serialiser"
+    );
     bytes
 }
 
@@ -84,7 +87,10 @@ pub fn decode_entry(bytes: &[u8]) -> Result<(Stamp, Command), CodecError> {
 /// True if only a server of format 2 or later can have written this entry: each start of such a
 /// server begins with one.
 pub fn is_since_format_2(bytes: &[u8]) -> bool {
-    matches!(decode_entry(bytes), Ok((_, Command::System(SystemCommand::PutServer(_)))))
+    matches!(
+        decode_entry(bytes),
+        Ok((_, Command::System(SystemCommand::PutServer(_))))
+    )
 }
 
 pub(crate) fn without_mark(bytes: &[u8]) -> Result<&[u8], CodecError> {
@@ -110,12 +116,18 @@ pub fn decode_query(bytes: &[u8]) -> Result<(Query, Caller), CodecError> {
 
 /// The bytes of an answer, for another server; none if they are more than `bytes_max`.
 pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
-    if answer.is_filtered { encode(&(answer, true), bytes_max) } else { encode(answer, bytes_max) }
+    if answer.is_filtered {
+        encode(&(answer, true), bytes_max)
+    } else {
+        encode(answer, bytes_max)
+    }
 }
 
 /// The size comes first, so that the bytes take no more memory than they need.
 fn encode(value: &impl Serialize, bytes_max: usize) -> Option<Bytes> {
-    let bytes = encoded_bytes(value).checked_add(1).filter(|bytes| *bytes <= bytes_max)?;
+    let bytes = encoded_bytes(value)
+        .checked_add(1)
+        .filter(|bytes| *bytes <= bytes_max)?;
     let mut encoded = Vec::with_capacity(bytes);
     encoded.push(MARK);
     Some(append(value, encoded).into())
@@ -128,7 +140,10 @@ fn encode(value: &impl Serialize, bytes_max: usize) -> Option<Bytes> {
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer, CodecError> {
     match postcard::take_from_bytes(without_mark(bytes)?) {
         Ok((answer, [])) => Ok(answer),
-        Ok((answer, [1])) => Ok(Answer { is_filtered: true, ..answer }),
+        Ok((answer, [1])) => Ok(Answer {
+            is_filtered: true,
+            ..answer
+        }),
         _ => Err(CodecError::Bytes),
     }
 }
@@ -226,7 +241,15 @@ pub(crate) fn take_record(bytes: &mut &[u8]) -> Result<Record, CodecError> {
 
 /// Every row as a record, settings and indexes first.
 pub(crate) fn records(tables: &Tables) -> impl Iterator<Item = Record> {
-    let Tables { kv, sessions, catalog, connect, coordinates, system, .. } = tables;
+    let Tables {
+        kv,
+        sessions,
+        catalog,
+        connect,
+        coordinates,
+        system,
+        ..
+    } = tables;
     let indexes = Indexes {
         kv: kv.index,
         kv_floor: kv.floor,
@@ -237,20 +260,46 @@ pub(crate) fn records(tables: &Tables) -> impl Iterator<Item = Record> {
     };
     let first = [Record::System(system.clone()), Record::Indexes(indexes)];
     let keys = kv.rows.iter().map(|item| Record::Kv(item.0.clone()));
-    first.into_iter().chain(keys).chain(records_after_keys(tables))
+    first
+        .into_iter()
+        .chain(keys)
+        .chain(records_after_keys(tables))
 }
 
 /// The number of [`records`]. It does not visit the keys, which may be millions.
 pub(crate) fn record_count(tables: &Tables) -> usize {
-    let others = Tables { history: Default::default(), ..tables.clone() };
+    let others = Tables {
+        history: Default::default(),
+        ..tables.clone()
+    };
     2 + tables.kv.len() + tables.history.row_count() + records_after_keys(&others).count()
 }
 
 fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
-    let Tables { kv, sessions, catalog, connect, coordinates, .. } = tables;
-    let Tables { settings, write_results, prepared, .. } = tables;
-    let Members { servers, left_servers } = &tables.members;
-    let (indexes, WriteResults { processes, results, .. }) = (&catalog.indexes, write_results);
+    let Tables {
+        kv,
+        sessions,
+        catalog,
+        connect,
+        coordinates,
+        ..
+    } = tables;
+    let Tables {
+        settings,
+        write_results,
+        prepared,
+        ..
+    } = tables;
+    let Members {
+        servers,
+        left_servers,
+    } = &tables.members;
+    let (
+        indexes,
+        WriteResults {
+            processes, results, ..
+        },
+    ) = (&catalog.indexes, write_results);
     // Earlier versions do not know these two records, so they are absent until they are needed.
     let backup_history = Some(&tables.backup.history).filter(|it| **it != BackupHistory::default());
     let acl_indexes = (tables.acl.index().0 > 0).then_some(&tables.acl.indexes);
@@ -259,39 +308,105 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         std::iter::once(Record::Staged(staged.progress.clone())).chain(rows)
     });
     let sections = vec![
-        section(kv.tombstones().map(|(key, tombstone)| Record::Tombstone(key.clone(), *tombstone))),
+        section(
+            kv.tombstones()
+                .map(|(key, tombstone)| Record::Tombstone(key.clone(), *tombstone)),
+        ),
         section(tables.system.age_clock.clone().map(Record::AgeClock)),
         section(sessions.iter().map(|row| Record::Session(row.clone()))),
-        section(catalog.nodes.iter().map(|(_, row)| Record::Node(row.clone()))),
-        section(catalog.services.iter().map(|row| Record::Service(row.clone()))),
+        section(
+            catalog
+                .nodes
+                .iter()
+                .map(|(_, row)| Record::Node(row.clone())),
+        ),
+        section(
+            catalog
+                .services
+                .iter()
+                .map(|row| Record::Service(row.clone())),
+        ),
         section(catalog.checks.iter().map(|row| Record::Check(row.clone()))),
         section(
-            indexes.by_service.iter().map(|(name, at)| Record::ServiceIndex(name.clone(), *at)),
+            indexes
+                .by_service
+                .iter()
+                .map(|(name, at)| Record::ServiceIndex(name.clone(), *at)),
         ),
         section(
-            indexes.by_connect.iter().map(|(name, at)| Record::ConnectIndex(name.clone(), *at)),
+            indexes
+                .by_connect
+                .iter()
+                .map(|(name, at)| Record::ConnectIndex(name.clone(), *at)),
         ),
-        section(indexes.by_node.iter().map(|(name, at)| Record::NodeIndex(name.clone(), *at))),
-        section(connect.roots.iter().map(|root| Record::CaRoot(root.clone()))),
-        section(coordinates.iter().map(|row| Record::Coordinate(row.clone()))),
-        section(processes.iter().map(|(id, process)| Record::Process(*id, process.clone()))),
-        section(results.iter().map(|(id, result)| Record::WriteResult(*id, result.clone()))),
+        section(
+            indexes
+                .by_node
+                .iter()
+                .map(|(name, at)| Record::NodeIndex(name.clone(), *at)),
+        ),
+        section(
+            connect
+                .roots
+                .iter()
+                .map(|root| Record::CaRoot(root.clone())),
+        ),
+        section(
+            coordinates
+                .iter()
+                .map(|row| Record::Coordinate(row.clone())),
+        ),
+        section(
+            processes
+                .iter()
+                .map(|(id, process)| Record::Process(*id, process.clone())),
+        ),
+        section(
+            results
+                .iter()
+                .map(|(id, result)| Record::WriteResult(*id, result.clone())),
+        ),
         section(servers.values().map(|row| Record::Server(row.clone()))),
-        section(settings.autopilot.iter().map(|row| Record::Autopilot(row.clone()))),
-        section(left_servers.values().map(|left| Record::LeftServer(left.clone()))),
-        section(settings.feature_gates.iter().map(|row| Record::FeatureGates(row.clone()))),
+        section(
+            settings
+                .autopilot
+                .iter()
+                .map(|row| Record::Autopilot(row.clone())),
+        ),
+        section(
+            left_servers
+                .values()
+                .map(|left| Record::LeftServer(left.clone())),
+        ),
+        section(
+            settings
+                .feature_gates
+                .iter()
+                .map(|row| Record::FeatureGates(row.clone())),
+        ),
         section(backup_history.cloned().map(Record::Backup)),
         section(staged),
         section(acl_indexes.cloned().map(Record::AclIndexes)),
         section(tables.acl.all().cloned().map(Record::Acl)),
         section(tables.history.rows().map(Record::History)),
         section(tables.pushes.records().map(Record::Push)),
-        section(sessions.lock_delays.0.iter().cloned().map(Record::LockDelay)),
+        section(
+            sessions
+                .lock_delays
+                .0
+                .iter()
+                .cloned()
+                .map(Record::LockDelay),
+        ),
         section((prepared.index.0 > 0).then_some(Record::PreparedIndex(prepared.index))),
         section(prepared.iter().cloned().map(Record::Prepared)),
         section(settings.has_acl_copies.then_some(Record::HasAclCopies)),
         section(records_of_mesh(tables)),
-        section(copies::records(&tables.copies).map(Box::new).map(Record::Copies)),
+        section(
+            copies::records(&tables.copies)
+                .map(Box::new)
+                .map(Record::Copies),
+        ),
         section(settings.mode.map(Record::Mode)),
     ];
     sections.into_iter().flatten()
@@ -344,7 +459,10 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         }
         Record::Autopilot(row) => tables.settings.autopilot = Some(row),
         Record::LeftServer(left) => {
-            tables.members.left_servers.insert(left.server.raft_id, left);
+            tables
+                .members
+                .left_servers
+                .insert(left.server.raft_id, left);
         }
         Record::FeatureGates(row) => tables.settings.feature_gates = Some(row),
         Record::AclIndexes(indexes) => tables.acl.indexes = indexes,

@@ -10,7 +10,10 @@ pub fn encoded_bytes(value: &impl Serialize) -> usize {
 /// Appends the bytes of a value. `postcard::to_extend` would copy its texts byte by byte.
 pub fn append(value: &(impl Serialize + ?Sized), mut out: Vec<u8>) -> Vec<u8> {
     let is_encoded = postcard::serialize_with_flavor(value, Appender(&mut out)).is_ok();
-    assert!(is_encoded, "a value encodes: our types have no failing serialiser");
+    assert!(
+        is_encoded,
+        "a value encodes: our types have no failing serialiser"
+    );
     out
 }
 

@@ -19,14 +19,23 @@ fn subject(query: &CatalogQuery) -> Option<(&'static str, &ServiceName)> {
 }
 
 fn candidates<'a>(tables: &'a Tables, kind: &str, service: &ServiceName) -> Vec<&'a EntryRow> {
-    let all = tables.connect.mesh.entries.list(kind).into_iter().map(|row| &**row);
-    all.filter(|row| row.links_to(service.as_str()) || row.links_to(WILDCARD)).collect()
+    let all = tables
+        .connect
+        .mesh
+        .entries
+        .list(kind)
+        .into_iter()
+        .map(|row| &**row);
+    all.filter(|row| row.links_to(service.as_str()) || row.links_to(WILDCARD))
+        .collect()
 }
 
 /// The kind and the names of the gateways in the answer. A wildcard stands for the services in the
 /// mesh at an ingress gateway, and for all others at a terminating one.
 pub(crate) fn of(tables: &Tables, query: &CatalogQuery) -> Vec<(&'static str, ServiceName)> {
-    let Some((kind, service)) = subject(query) else { return Vec::new() };
+    let Some((kind, service)) = subject(query) else {
+        return Vec::new();
+    };
     let rows = candidates(tables, kind, service);
     if rows.is_empty() {
         return Vec::new();
@@ -34,9 +43,17 @@ pub(crate) fn of(tables: &Tables, query: &CatalogQuery) -> Vec<(&'static str, Se
     let is_in_mesh = tables.catalog.endpoints(service).next().is_some();
     let fits_wildcard = match kind {
         kind::INGRESS => is_in_mesh,
-        _ => !is_in_mesh && tables.catalog.instances(service).any(|row| row.kind.is_empty()),
+        _ => {
+            !is_in_mesh
+                && tables
+                    .catalog
+                    .instances(service)
+                    .any(|row| row.kind.is_empty())
+        }
     };
-    let rows = rows.into_iter().filter(|row| fits_wildcard || row.links_to(service.as_str()));
+    let rows = rows
+        .into_iter()
+        .filter(|row| fits_wildcard || row.links_to(service.as_str()));
     rows.map(|row| (kind, row.name.as_str().into())).collect()
 }
 

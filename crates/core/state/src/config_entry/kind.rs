@@ -60,6 +60,9 @@ pub struct EntryKey {
 
 impl EntryKey {
     pub fn new(kind: &str, name: &str) -> EntryKey {
-        EntryKey { kind: kind.to_owned(), name: name.to_ascii_lowercase() }
+        EntryKey {
+            kind: kind.to_owned(),
+            name: name.to_ascii_lowercase(),
+        }
     }
 }

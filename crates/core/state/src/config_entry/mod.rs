@@ -37,14 +37,24 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &EntryCommand) -> Outcome 
         let create_index = old.map_or(writer.index, |old| old.create_index);
         let (modify_index, addresses) = (writer.index, Vec::new());
         addressed.append(&mut remove(writer.tables, &row.key()));
-        insert(writer.tables, EntryRow { create_index, modify_index, addresses, ..row.clone() });
+        insert(
+            writer.tables,
+            EntryRow {
+                create_index,
+                modify_index,
+                addresses,
+                ..row.clone()
+            },
+        );
         touch(writer, row.key());
     }
     for key in &command.delete {
         addressed.append(&mut remove(writer.tables, key));
         touch(writer, key.clone());
     }
-    addressed.iter().for_each(|service| release_unused(writer.tables, service));
+    addressed
+        .iter()
+        .for_each(|service| release_unused(writer.tables, service));
     Outcome::Flag(true)
 }
 
@@ -65,7 +75,12 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     for row in entries.list("") {
         insert(writer.tables, EntryRow::clone(row));
         // Not only where an address was lost: that depends on when a server has restarted.
-        if !row.links.iter().chain([&row.name]).all(|name| name.is_ascii()) {
+        if !row
+            .links
+            .iter()
+            .chain([&row.name])
+            .all(|name| name.is_ascii())
+        {
             touch(writer, row.key());
         }
     }
@@ -93,8 +108,13 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
         catalog.virtuals.unpin(service);
     } else {
         // This overlooks names with capitals beyond ASCII, as the servers of earlier levels do.
-        if kind::WITH_ADDRESS.iter().any(|kind| entries.get(kind, service.as_str()).is_some())
-            || entries.list(kind::TERMINATING).iter().any(|row| row.links_to(service.as_str()))
+        if kind::WITH_ADDRESS
+            .iter()
+            .any(|kind| entries.get(kind, service.as_str()).is_some())
+            || entries
+                .list(kind::TERMINATING)
+                .iter()
+                .any(|row| row.links_to(service.as_str()))
         {
             return;
         }
@@ -106,7 +126,9 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
 }
 
 fn touch(writer: &mut Writer<'_>, key: EntryKey) {
-    let indexes = &mut Arc::make_mut(&mut writer.tables.connect.mesh).entries.indexes;
+    let indexes = &mut Arc::make_mut(&mut writer.tables.connect.mesh)
+        .entries
+        .indexes;
     indexes.all = writer.index;
     if kind::GATEWAYS.contains(&&*key.kind) {
         indexes.gateways = writer.index;

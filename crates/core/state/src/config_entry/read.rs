@@ -40,14 +40,19 @@ pub enum EntryQuery {
 
 pub(crate) fn may_ask(rights: &Rights, query: &EntryQuery) -> Result<(), Denial> {
     let require_all = |resource: Resource, names: &[String]| {
-        names.iter().try_for_each(|name| rights.require(resource.read(name)))
+        names
+            .iter()
+            .try_for_each(|name| rights.require(resource.read(name)))
     };
     match query {
         EntryQuery::Get { kind, name } => {
             kind::need(kind, name, Access::Read).map_or(Ok(()), |need| rights.require(need))
         }
         EntryQuery::List(_) => Ok(()),
-        EntryQuery::Related { chains, destinations } => {
+        EntryQuery::Related {
+            chains,
+            destinations,
+        } => {
             require_all(Resource::Service, chains)?;
             require_all(Resource::Service, destinations)
         }
@@ -79,20 +84,30 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
             rows = entries.list(kind);
             rows.retain(|row| row.is_listed_in(kind) && row.is_shown(filter));
         }
-        EntryQuery::Related { chains, destinations } => {
+        EntryQuery::Related {
+            chains,
+            destinations,
+        } => {
             rows = of_chains(entries, chains);
             rows.append(&mut of_destinations(entries, destinations));
         }
-        EntryQuery::Intentions { services, by_source: false } => {
-            rows = of_destinations(entries, services)
-        }
-        EntryQuery::Intentions { services, by_source: true } => {
+        EntryQuery::Intentions {
+            services,
+            by_source: false,
+        } => rows = of_destinations(entries, services),
+        EntryQuery::Intentions {
+            services,
+            by_source: true,
+        } => {
             rows = entries.list(kind::INTENTIONS);
             rows.retain(|row| row.links_to(WILDCARD) || services.iter().any(|it| row.links_to(it)));
         }
         EntryQuery::Copies => rows = entries.list(""),
     }
-    (index(tables), Body::Entries(rows.into_iter().cloned().collect()))
+    (
+        index(tables),
+        Body::Entries(rows.into_iter().cloned().collect()),
+    )
 }
 
 /// The topics of all entries that the answer has, or would have if they existed. All entries share
@@ -103,13 +118,21 @@ pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
     let mut topics = Vec::new();
     match query {
         EntryQuery::Get { kind, name } => topics.push(topic(kind, name)),
-        EntryQuery::Intentions { services, by_source: false } => {
+        EntryQuery::Intentions {
+            services,
+            by_source: false,
+        } => {
             topics.extend(with_wildcard(services).map(of_intentions));
         }
-        EntryQuery::Related { chains, destinations } => {
+        EntryQuery::Related {
+            chains,
+            destinations,
+        } => {
             // A chain gets another link only through a change of an entry that it already has.
             let rows = of_chains(&tables.connect.mesh.entries, chains);
-            let services = chains.iter().chain(rows.into_iter().flat_map(|row| &row.links));
+            let services = chains
+                .iter()
+                .chain(rows.into_iter().flat_map(|row| &row.links));
             topics.extend(services.map(|name| topic(kind::DEFAULTS, name)));
             topics.extend(with_wildcard(destinations).map(of_intentions));
             topics.push(Topic::GlobalEntries);
@@ -118,22 +141,33 @@ pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
                 topics.extend([of_intentions(service), Topic::Gateways]);
             }
         }
-        EntryQuery::Intentions { by_source: true, .. }
+        EntryQuery::Intentions {
+            by_source: true, ..
+        }
         | EntryQuery::List(_)
         | EntryQuery::Copies => topics.push(Topic::ConfigEntries),
     }
     topics.order();
     topics.dedup();
-    if topics.len() > TOPICS_MAX { vec![Topic::ConfigEntries] } else { topics }
+    if topics.len() > TOPICS_MAX {
+        vec![Topic::ConfigEntries]
+    } else {
+        topics
+    }
 }
 
 /// The names of the entries whose intentions apply to these destinations.
 fn with_wildcard(destinations: &[String]) -> impl Iterator<Item = &str> {
-    destinations.iter().map(String::as_str).chain(destinations.first().map(|_| WILDCARD))
+    destinations
+        .iter()
+        .map(String::as_str)
+        .chain(destinations.first().map(|_| WILDCARD))
 }
 
 fn of_destinations<'a>(entries: &'a EntryTables, names: &[String]) -> Vec<&'a Arc<EntryRow>> {
-    with_wildcard(names).filter_map(|name| entries.get(kind::INTENTIONS, name)).collect()
+    with_wildcard(names)
+        .filter_map(|name| entries.get(kind::INTENTIONS, name))
+        .collect()
 }
 
 fn of_chains<'a>(entries: &'a EntryTables, services: &[String]) -> Vec<&'a Arc<EntryRow>> {
@@ -142,7 +176,10 @@ fn of_chains<'a>(entries: &'a EntryTables, services: &[String]) -> Vec<&'a Arc<E
     rows.extend(entries.get(kind::MESH, kind::MESH));
     while let Some(service) = open.pop() {
         if seen.insert(service.to_ascii_lowercase()) {
-            for row in kind::OF_CHAIN.iter().filter_map(|kind| entries.get(kind, &service)) {
+            for row in kind::OF_CHAIN
+                .iter()
+                .filter_map(|kind| entries.get(kind, &service))
+            {
                 open.extend_from_slice(&row.links);
                 rows.push(row);
             }

@@ -36,8 +36,17 @@ impl EntryRow {
 
     /// About as much memory as its fields take.
     pub fn bytes(&self) -> usize {
-        let each = if self.kind == kind::TERMINATING { ADDRESSED_LINK_BYTES } else { LINK_BYTES };
-        self.json.expose().len() + self.links.iter().map(|link| link.len() + each).sum::<usize>()
+        let each = if self.kind == kind::TERMINATING {
+            ADDRESSED_LINK_BYTES
+        } else {
+            LINK_BYTES
+        };
+        self.json.expose().len()
+            + self
+                .links
+                .iter()
+                .map(|link| link.len() + each)
+                .sum::<usize>()
     }
 
     /// The services that get a virtual address from it.
@@ -55,7 +64,9 @@ impl EntryRow {
     }
 
     pub fn links_to(&self, service: &str) -> bool {
-        self.links.iter().any(|link| link.eq_ignore_ascii_case(service))
+        self.links
+            .iter()
+            .any(|link| link.eq_ignore_ascii_case(service))
     }
 
     /// True if a list of this kind has it. The empty kind lists all that the API knows.
@@ -96,8 +107,12 @@ impl EntryTables {
 
     /// The entries of a kind, by name. The empty kind stands for all.
     pub fn list(&self, kind: &str) -> Vec<&Arc<EntryRow>> {
-        let rows = self.rows.starting_at(&EntryKey::new(kind, "")).map(|(_, row)| row);
-        rows.take_while(|row| kind.is_empty() || row.kind == kind).collect()
+        let rows = self
+            .rows
+            .starting_at(&EntryKey::new(kind, ""))
+            .map(|(_, row)| row);
+        rows.take_while(|row| kind.is_empty() || row.kind == kind)
+            .collect()
     }
 
     pub fn count(&self) -> usize {
@@ -115,10 +130,15 @@ impl EntryTables {
 
     fn insert(&mut self, row: Arc<EntryRow>) {
         self.bytes += row.bytes();
-        self.bytes -= self.rows.insert(row.key(), row).map_or(0, |old| old.bytes());
+        self.bytes -= self
+            .rows
+            .insert(row.key(), row)
+            .map_or(0, |old| old.bytes());
     }
 
     pub fn remove(&mut self, key: &EntryKey) -> Option<Arc<EntryRow>> {
-        self.rows.remove(key).inspect(|old| self.bytes -= old.bytes())
+        self.rows
+            .remove(key)
+            .inspect(|old| self.bytes -= old.bytes())
     }
 }

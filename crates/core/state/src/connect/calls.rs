@@ -35,12 +35,19 @@ impl CallReport {
             calls: *calls,
             ..ReceivedCalls::default()
         });
-        CallReport { service: service.to_owned(), received: received.collect(), sent: Vec::new() }
+        CallReport {
+            service: service.to_owned(),
+            received: received.collect(),
+            sent: Vec::new(),
+        }
     }
 
     /// The part that earlier versions understand: the counts by source.
     pub fn counts(&self) -> Vec<(String, Calls)> {
-        self.received.iter().map(|received| (received.source.clone(), received.calls)).collect()
+        self.received
+            .iter()
+            .map(|received| (received.source.clone(), received.calls))
+            .collect()
     }
 }
 

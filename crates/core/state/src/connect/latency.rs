@@ -38,7 +38,10 @@ impl Latencies {
 
     /// The other one may come from outside, with any buckets in any order.
     pub fn merge(&mut self, other: &Latencies) {
-        other.0.iter().for_each(|(bucket, calls)| self.add(*bucket, *calls));
+        other
+            .0
+            .iter()
+            .for_each(|(bucket, calls)| self.add(*bucket, *calls));
     }
 
     pub fn is_empty(&self) -> bool {

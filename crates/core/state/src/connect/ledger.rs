@@ -99,14 +99,22 @@ impl CaLedger {
                         .retain(|root_use, left_ms| *left_ms > 0 || is_own(&root_use.root_id));
                 }
             }
-            LedgerChange::CountDown { root_use, from_ms, to_ms } => {
+            LedgerChange::CountDown {
+                root_use,
+                from_ms,
+                to_ms,
+            } => {
                 if self.holds_ms.get(root_use) == Some(from_ms) {
                     self.holds_ms.insert(root_use.clone(), *to_ms);
                 }
             }
-            LedgerChange::PutDatacenter { name, confirmed_root } => {
+            LedgerChange::PutDatacenter {
+                name,
+                confirmed_root,
+            } => {
                 if self.datacenters.len() < DATACENTERS_MAX || self.datacenters.contains_key(name) {
-                    self.datacenters.insert(name.clone(), confirmed_root.clone());
+                    self.datacenters
+                        .insert(name.clone(), confirmed_root.clone());
                 }
             }
             LedgerChange::RemoveDatacenter(name) => {

@@ -53,18 +53,32 @@ pub enum ConnectCommand {
 pub const ROOTS_MAX: usize = 16;
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcome {
-    let Writer { tables, index, events, .. } = writer;
+    let Writer {
+        tables,
+        index,
+        events,
+        ..
+    } = writer;
     let (connect, index) = (&mut tables.connect, *index);
-    let (count, active) = (connect.roots.len(), connect.active().map(|root| root.id.clone()));
+    let (count, active) = (
+        connect.roots.len(),
+        connect.active().map(|root| root.id.clone()),
+    );
     let mut has_changed = false;
     match command {
         ConnectCommand::Change(change) if change.checked_at == connect.index => {
-            change.root.iter().for_each(|root| add(connect, root, index));
+            change
+                .root
+                .iter()
+                .for_each(|root| add(connect, root, index));
             Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
             has_changed = true;
         }
         ConnectCommand::Inherit(change, roots) if change.checked_at == connect.index => {
-            change.root.iter().for_each(|root| add(connect, root, index));
+            change
+                .root
+                .iter()
+                .for_each(|root| add(connect, root, index));
             Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
             for root in roots.iter().rev() {
                 if connect.roots.iter().all(|own| own.id != root.id) {
@@ -82,7 +96,9 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
         ConnectCommand::Retire(id) => connect.roots.retain(|root| root.active || root.id != *id),
         ConnectCommand::ChangeLedger(change) => {
             let is_own = |id: &str| connect.roots.iter().any(|root| root.id == id);
-            Arc::make_mut(&mut connect.mesh).ledger.apply(change, is_own);
+            Arc::make_mut(&mut connect.mesh)
+                .ledger
+                .apply(change, is_own);
         }
         ConnectCommand::InitialRoot(_)
         | ConnectCommand::Change(_)
@@ -99,10 +115,19 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
 
 /// The root that signed until now needs no key any more.
 fn add(connect: &mut ConnectTables, root: &CaRoot, index: Index) {
-    for old in connect.roots.iter_mut().filter(|old| old.active).map(Arc::make_mut) {
+    for old in connect
+        .roots
+        .iter_mut()
+        .filter(|old| old.active)
+        .map(Arc::make_mut)
+    {
         (old.active, old.signing_key, old.modify_index) =
             (false, Secret::new(String::new()), index);
     }
-    let root = CaRoot { create_index: index, modify_index: index, ..root.clone() };
+    let root = CaRoot {
+        create_index: index,
+        modify_index: index,
+        ..root.clone()
+    };
     connect.roots.push(Arc::new(root));
 }

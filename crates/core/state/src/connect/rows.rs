@@ -119,7 +119,10 @@ impl ConnectTables {
     pub(crate) fn reconcile_after_restore(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
         // Only a datacenter's own roots sign for its agents, and such a hold outlasts its root.
         let was_own = |root: &Arc<CaRoot>| {
-            let root_use = RootUse { root_id: root.id.clone(), kind: LeafKind::Agent };
+            let root_use = RootUse {
+                root_id: root.id.clone(),
+                kind: LeafKind::Agent,
+            };
             replaced.iter().any(|earlier| earlier.id == root.id)
                 || self.ledger().holds_ms.contains_key(&root_use)
         };
@@ -131,13 +134,17 @@ impl ConnectTables {
         }
         for root in replaced.iter().rev() {
             if self.roots.iter().all(|restored| restored.id != root.id) {
-                self.roots.insert(0, Arc::new(PublicCaRoot::from(&**root).inherited(index)));
+                self.roots
+                    .insert(0, Arc::new(PublicCaRoot::from(&**root).inherited(index)));
             }
         }
     }
 
     /// Every root, for an answer.
     pub(crate) fn public_roots(&self) -> Vec<Arc<PublicCaRoot>> {
-        self.roots.iter().map(|root| Arc::new(PublicCaRoot::from(&**root))).collect()
+        self.roots
+            .iter()
+            .map(|root| Arc::new(PublicCaRoot::from(&**root)))
+            .collect()
     }
 }

@@ -41,18 +41,36 @@ pub struct Trust {
 
 impl Trust {
     pub(crate) fn of(tables: &ConnectTables) -> Trust {
-        tables.mesh.ca.primary.clone().unwrap_or_else(|| Trust::of_own_roots(tables))
+        tables
+            .mesh
+            .ca
+            .primary
+            .clone()
+            .unwrap_or_else(|| Trust::of_own_roots(tables))
     }
 
     /// The datacenter's own roots. In a secondary, they sign only for its client agents.
     pub fn of_own_roots(tables: &ConnectTables) -> Trust {
         let roots = tables.public_roots();
-        let cross_signed = if roots.len() > 1 { tables.mesh.ca.cross_signed.as_str() } else { "" };
-        Trust { roots, chain: cross_signed.split_inclusive(PEM_END).map(str::to_owned).collect() }
+        let cross_signed = if roots.len() > 1 {
+            tables.mesh.ca.cross_signed.as_str()
+        } else {
+            ""
+        };
+        Trust {
+            roots,
+            chain: cross_signed
+                .split_inclusive(PEM_END)
+                .map(str::to_owned)
+                .collect(),
+        }
     }
 
     pub fn active(&self) -> Option<&PublicCaRoot> {
-        self.roots.iter().find(|root| root.active).map(|root| &**root)
+        self.roots
+            .iter()
+            .find(|root| root.active)
+            .map(|root| &**root)
     }
 }
 

@@ -28,7 +28,11 @@ pub(crate) fn answer(
         CoordinateQuery::Node(node, segment) => (tables.of(node).collect(), segment),
     };
     let wanted = |row: &&&Arc<CoordinateRow>| segment.as_ref().is_none_or(|s| *s == row.segment);
-    let rows = rows.iter().filter(wanted).map(|row| Arc::clone(row)).collect();
+    let rows = rows
+        .iter()
+        .filter(wanted)
+        .map(|row| Arc::clone(row))
+        .collect();
     (tables.index, rows)
 }
 

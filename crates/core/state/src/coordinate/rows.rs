@@ -29,14 +29,23 @@ pub struct Coordinate {
 impl Default for Coordinate {
     /// The coordinate of a node without measurements.
     fn default() -> Coordinate {
-        Coordinate { vec: [0.0; DIMENSIONS], error: 1.5, adjustment: 0.0, height: 1e-5 }
+        Coordinate {
+            vec: [0.0; DIMENSIONS],
+            error: 1.5,
+            adjustment: 0.0,
+            height: 1e-5,
+        }
     }
 }
 
 impl Coordinate {
     /// The estimated round trip to another coordinate, in seconds.
     pub fn distance_s(&self, other: &Coordinate) -> f64 {
-        let squares = self.vec.iter().zip(&other.vec).map(|(one, other)| (one - other).powi(2));
+        let squares = self
+            .vec
+            .iter()
+            .zip(&other.vec)
+            .map(|(one, other)| (one - other).powi(2));
         let distance = squares.sum::<f64>().sqrt() + self.height + other.height;
         let adjusted = distance + self.adjustment + other.adjustment;
         if adjusted > 0.0 { adjusted } else { distance }
@@ -47,7 +56,11 @@ impl Coordinate {
     pub fn replaces(&self, stored: &Coordinate) -> bool {
         /// Smaller moves are the noise of a local network.
         const MOVE_S_MIN: f64 = 0.000_25;
-        let squares = self.vec.iter().zip(&stored.vec).map(|(new, old)| (new - old).powi(2));
+        let squares = self
+            .vec
+            .iter()
+            .zip(&stored.vec)
+            .map(|(new, old)| (new - old).powi(2));
         let offset = (self.height + self.adjustment) - (stored.height + stored.adjustment);
         let is_measured = |it: &Coordinate| *it != Coordinate::default();
         is_measured(self)
@@ -57,7 +70,10 @@ impl Coordinate {
     /// True if every number is finite.
     pub fn is_finite(&self) -> bool {
         let others = [self.error, self.adjustment, self.height];
-        self.vec.iter().chain(&others).all(|number| number.is_finite())
+        self.vec
+            .iter()
+            .chain(&others)
+            .all(|number| number.is_finite())
     }
 }
 
@@ -94,7 +110,8 @@ impl CoordinateTables {
 
     /// Puts a row in place.
     pub(crate) fn load(&mut self, row: Arc<CoordinateRow>) {
-        self.rows.insert((row.node.folded(), row.segment.clone()), row);
+        self.rows
+            .insert((row.node.folded(), row.segment.clone()), row);
     }
 
     pub(crate) fn get(&self, node: &NodeName, segment: &str) -> Option<&Arc<CoordinateRow>> {

@@ -12,10 +12,18 @@ use crate::store::Writer;
 pub(crate) fn apply(writer: &mut Writer<'_>, updates: &[CoordinateRow]) -> Outcome {
     let mut is_changed = false;
     for update in updates {
-        let Some(node) = writer.tables.catalog.node(&update.node) else { continue };
-        let row = CoordinateRow { node: node.node.clone(), ..update.clone() };
+        let Some(node) = writer.tables.catalog.node(&update.node) else {
+            continue;
+        };
+        let row = CoordinateRow {
+            node: node.node.clone(),
+            ..update.clone()
+        };
         let coordinates = &mut writer.tables.coordinates;
-        if coordinates.get(&row.node, &row.segment).is_none_or(|stored| **stored != row) {
+        if coordinates
+            .get(&row.node, &row.segment)
+            .is_none_or(|stored| **stored != row)
+        {
             coordinates.load(Arc::new(row));
             is_changed = true;
         }

@@ -31,9 +31,12 @@ impl LineageRow {
     /// Its highest index of this datacenter.
     pub(crate) fn index(&self) -> Index {
         match self {
-            LineageRow::Epochs(_, epochs) => {
-                epochs.0.iter().map(|start| start.index).max().unwrap_or_default()
-            }
+            LineageRow::Epochs(_, epochs) => epochs
+                .0
+                .iter()
+                .map(|start| start.index)
+                .max()
+                .unwrap_or_default(),
             LineageRow::Learned(..) => Index(0),
             LineageRow::Version(.., index) => *index,
         }
@@ -50,7 +53,9 @@ pub(crate) fn rows(tables: &CopyTables) -> impl Iterator<Item = LineageRow> {
     let versions = tables.versions.iter();
     let versions =
         versions.map(|(id, (version, at))| LineageRow::Version(id.clone(), *version, *at));
-    [section(epochs), section(learned), section(versions)].into_iter().flatten()
+    [section(epochs), section(learned), section(versions)]
+        .into_iter()
+        .flatten()
 }
 
 pub(crate) fn load_row(tables: &mut CopyTables, row: LineageRow) {

@@ -37,7 +37,11 @@ impl RecentRows {
         self.remove(&id);
         self.by_id.insert(id.clone(), index);
         self.by_index.insert((index, id));
-        let (oldest, id) = self.by_index.first().filter(|_| self.by_id.len() > ROWS_MAX)?.clone();
+        let (oldest, id) = self
+            .by_index
+            .first()
+            .filter(|_| self.by_id.len() > ROWS_MAX)?
+            .clone();
         self.remove(&id);
         Some(oldest)
     }
@@ -54,6 +58,8 @@ impl RecentRows {
 
     /// The newest first.
     pub fn after(&self, index: Index) -> impl Iterator<Item = &(Index, RowId)> {
-        self.by_index.descending().take_while(move |(changed, _)| *changed > index)
+        self.by_index
+            .descending()
+            .take_while(move |(changed, _)| *changed > index)
     }
 }

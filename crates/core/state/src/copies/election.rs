@@ -12,6 +12,9 @@ pub fn begin_epoch(view: &View, random: u64) -> Option<Command> {
     if view.system().level < LEVEL_EXPIRY {
         return None;
     }
-    let command = CopyCommand::BeginEpoch { random, first_index: view.index() };
+    let command = CopyCommand::BeginEpoch {
+        random,
+        first_index: view.index(),
+    };
     Some(Command::Copies(Box::new(command)))
 }

@@ -32,12 +32,19 @@ impl Epochs {
     /// The write that has this index here.
     pub(super) fn write_at(&self, index: Index) -> EpochIndex {
         let start = self.0.iter().rfind(|start| start.index <= index);
-        EpochIndex { epoch: start.map_or(UNKNOWN_EPOCH, |start| start.epoch), index }
+        EpochIndex {
+            epoch: start.map_or(UNKNOWN_EPOCH, |start| start.epoch),
+            index,
+        }
     }
 
     /// The epoch of an index and all later epochs, newest first.
     pub(super) fn since(&self, index: Index) -> impl Iterator<Item = u64> {
-        let first = self.0.iter().rposition(|start| start.index <= index).unwrap_or_default();
+        let first = self
+            .0
+            .iter()
+            .rposition(|start| start.index <= index)
+            .unwrap_or_default();
         self.0.iter().skip(first).rev().map(|start| start.epoch)
     }
 
@@ -66,7 +73,11 @@ impl Epochs {
     /// The datacenter's own writes up to an index. Elections after that index are left out, so two
     /// copies that have seen the same writes have the same knowledge.
     pub(super) fn knowledge(&self, last: Index) -> Knowledge {
-        let ends = self.0.iter().skip(1).map(|next| Index(next.index.0.saturating_sub(1)));
+        let ends = self
+            .0
+            .iter()
+            .skip(1)
+            .map(|next| Index(next.index.0.saturating_sub(1)));
         let mut knowledge = Knowledge::default();
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(ends.chain([last])) {
@@ -80,8 +91,13 @@ impl Epochs {
     }
 
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
-        let Some(present) = self.0.last().copied() else { return };
-        self.begin(present.era().leader_epoch(random), first_index.max(present.index));
+        let Some(present) = self.0.last().copied() else {
+            return;
+        };
+        self.begin(
+            present.era().leader_epoch(random),
+            first_index.max(present.index),
+        );
         let leader_epochs = self.leader_epochs();
         if leader_epochs.len() > LEADER_EPOCHS_MAX
             && let Some(oldest) = leader_epochs.first()

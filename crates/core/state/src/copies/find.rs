@@ -22,12 +22,19 @@ pub(crate) fn find_rows<'a>(tables: &'a Tables, scope: &'a CopyScope) -> Section
 
 pub(crate) fn find_row(tables: &Tables, id: &RowId) -> Option<CopiedRow> {
     match id {
-        RowId::Acl(kind, id) => {
-            tables.acl.get(*kind, id).filter(|row| row.is_global()).cloned().map(CopiedRow::Acl)
-        }
-        RowId::Entry(key) => {
-            tables.connect.mesh.entries.get(&key.kind, &key.name).cloned().map(CopiedRow::Entry)
-        }
+        RowId::Acl(kind, id) => tables
+            .acl
+            .get(*kind, id)
+            .filter(|row| row.is_global())
+            .cloned()
+            .map(CopiedRow::Acl),
+        RowId::Entry(key) => tables
+            .connect
+            .mesh
+            .entries
+            .get(&key.kind, &key.name)
+            .cloned()
+            .map(CopiedRow::Entry),
         RowId::Key(key) => tables.kv.get(key).cloned().map(CopiedRow::Key),
     }
 }

@@ -35,8 +35,14 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
         }
         Command::Acl(command) if command.is_global(&tables.acl) => not_owner(CopyScope::Access),
         Command::Entries(command) => {
-            let keys = command.put.iter().map(|row| row.key()).chain(command.delete.clone());
-            let is_settling = keys.map(RowId::Entry).all(|id| copies.conflict(&id).is_some());
+            let keys = command
+                .put
+                .iter()
+                .map(|row| row.key())
+                .chain(command.delete.clone());
+            let is_settling = keys
+                .map(RowId::Entry)
+                .all(|id| copies.conflict(&id).is_some());
             not_owner(CopyScope::Entries).filter(|_| !is_settling)
         }
         Command::Copies(command) => refuse_adoption(copies, command),
@@ -47,14 +53,22 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
             });
             guarded.find_map(|(prefix, stream)| {
                 let is_own = |id: &RowId| copies.is_only_here(id);
-                refuse_copied_keys(&tables.kv, command, prefix, &stream.settings.source, &is_own)
+                refuse_copied_keys(
+                    &tables.kv,
+                    command,
+                    prefix,
+                    &stream.settings.source,
+                    &is_own,
+                )
             })
         }
     }
 }
 
 fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome> {
-    let CopyCommand::Adopt { put, delete } = command else { return None };
+    let CopyCommand::Adopt { put, delete } = command else {
+        return None;
+    };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
     let (scope, stream) = ids.find_map(|id| copies.streams.iter().find(|(it, _)| it.has(&id)))?;
     let source = stream.settings.source.clone();
@@ -96,7 +110,13 @@ pub fn refuse_copied_keys(
             let is_refused =
                 |op: &TxnOp| matches!(op, TxnOp::Kv(KvOp::Write(write)) if !may_write(write));
             let errors = vec![(txn.ops.iter().position(is_refused)?, why())];
-            return Some(Outcome::Txn(TxnOutcome { errors, ..TxnOutcome::default() }.into()));
+            return Some(Outcome::Txn(
+                TxnOutcome {
+                    errors,
+                    ..TxnOutcome::default()
+                }
+                .into(),
+            ));
         }
         Command::Push(
             PushCommand::Part { edits, .. }
@@ -107,9 +127,10 @@ pub fn refuse_copied_keys(
             false => !is_copied(edit.row.key()),
         }),
         Command::History(HistoryCommand::Undo { target, .. }) => !target.overlaps(prefix),
-        Command::Backup(BackupCommand::Finish { scope: RestoreScope::Keys(restored), .. }) => {
-            !KeyOrPrefix::prefix(restored.clone()).overlaps(prefix)
-        }
+        Command::Backup(BackupCommand::Finish {
+            scope: RestoreScope::Keys(restored),
+            ..
+        }) => !KeyOrPrefix::prefix(restored.clone()).overlaps(prefix),
         _ => true,
     };
     (!is_allowed).then(|| Outcome::Refused(Refusal::Conflict(why())))

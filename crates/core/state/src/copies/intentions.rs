@@ -22,7 +22,11 @@ pub(crate) fn write_entries(
     command: &EntryCommand,
     is_own: bool,
 ) -> Outcome {
-    let keys = command.put.iter().map(EntryRow::key).chain(command.delete.iter().cloned());
+    let keys = command
+        .put
+        .iter()
+        .map(EntryRow::key)
+        .chain(command.delete.iter().cloned());
     let has_begun = writer.tables.copies.has_begun();
     let keys = Vec::from_iter(keys.filter(|key| has_begun && key.kind == kind::INTENTIONS));
     let before = intentions(writer, &keys);
@@ -38,12 +42,21 @@ pub(crate) fn write_entries(
 
 /// False if this datacenter has the intention after all, or does not own the entries.
 pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
-    if is_present(writer, id) || writer.tables.copies.streams.contains_key(&CopyScope::Entries) {
+    if is_present(writer, id)
+        || writer
+            .tables
+            .copies
+            .streams
+            .contains_key(&CopyScope::Entries)
+    {
         return false;
     }
     note_deletion(writer, id, true);
     // Only an answer with all rows lists the deleted intentions.
-    let log = &mut Arc::make_mut(&mut writer.tables.copies).lines.of_mut(RowFamily::Entries).log;
+    let log = &mut Arc::make_mut(&mut writer.tables.copies)
+        .lines
+        .of_mut(RowFamily::Entries)
+        .log;
     (log.floor, log.last) = (writer.index, writer.index);
     writer.events.push(Event::Copies);
     true
@@ -52,7 +65,9 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
 /// Before a restore: a deletion must not be repeated if the intention was written again.
 pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
     for id in written_again(writer) {
-        Arc::make_mut(&mut writer.tables.copies).deleted_intentions.remove(&id);
+        Arc::make_mut(&mut writer.tables.copies)
+            .deleted_intentions
+            .remove(&id);
     }
 }
 
@@ -61,7 +76,10 @@ pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
 pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
     let present = written_again(writer);
     let all = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);
-    for (id, _) in all.iter().filter(|(id, _)| repeats_deletions && !present.contains(id)) {
+    for (id, _) in all
+        .iter()
+        .filter(|(id, _)| repeats_deletions && !present.contains(id))
+    {
         note_deletion(writer, id, true);
     }
 }
@@ -79,7 +97,13 @@ fn written_again(writer: &Writer<'_>) -> SortedSet<IntentionId> {
 
 fn note_deletion(writer: &mut Writer<'_>, id: &IntentionId, is_own: bool) {
     let deleted = &mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions;
-    deleted.insert(id.clone(), Deletion { index: writer.index, is_own });
+    deleted.insert(
+        id.clone(),
+        Deletion {
+            index: writer.index,
+            is_own,
+        },
+    );
     if deleted.len() > DELETIONS_MAX
         && let Some((oldest, _)) = deleted.iter().min_by_key(|(_, deletion)| deletion.index)
     {
@@ -94,13 +118,25 @@ fn is_present(writer: &Writer<'_>, id: &IntentionId) -> bool {
 fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> SortedSet<IntentionId> {
     let entries = &writer.tables.connect.mesh.entries;
     let mut ids = SortedSet::new();
-    for row in keys.iter().filter_map(|key| entries.get(&key.kind, &key.name)) {
+    for row in keys
+        .iter()
+        .filter_map(|key| entries.get(&key.kind, &key.name))
+    {
         let fields: Value =
             serde_json::from_slice(row.json.expose().as_bytes()).unwrap_or_default();
-        for source in fields.get("Sources").and_then(Value::as_array).into_iter().flatten() {
+        for source in fields
+            .get("Sources")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+        {
             let text = |name| source.get(name).and_then(Value::as_str).unwrap_or_default();
             let (caller, peer) = (text("Name").to_owned(), text("Peer").to_owned());
-            ids.insert(IntentionId { entry: row.key(), caller, peer });
+            ids.insert(IntentionId {
+                entry: row.key(),
+                caller,
+                peer,
+            });
         }
     }
     ids

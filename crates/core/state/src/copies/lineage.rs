@@ -73,7 +73,9 @@ impl Knowledge {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
             // The write's own epoch is forgotten, so it may be any epoch of the era.
-            return self.ends().any(|end| end.era() == write.era() && end.index >= write.index);
+            return self
+                .ends()
+                .any(|end| end.era() == write.era() && end.index >= write.index);
         }
         // Another leader's epoch proves nothing, because it may have reused the index.
         let reaches_write = |epoch| self.0.get(&epoch) >= Some(&write.index);
@@ -82,7 +84,10 @@ impl Knowledge {
 
     /// The last known write of each epoch.
     fn ends(&self) -> impl Iterator<Item = EpochIndex> {
-        self.0.iter().map(|(epoch, index)| EpochIndex { epoch: *epoch, index: *index })
+        self.0.iter().map(|(epoch, index)| EpochIndex {
+            epoch: *epoch,
+            index: *index,
+        })
     }
 
     fn forget_folded_epochs(&mut self) {
@@ -107,13 +112,16 @@ impl Lineage {
 
     /// True if it has seen this write of a row.
     pub fn knows(&self, id: &RowId, write: EpochIndex) -> bool {
-        self.0.iter().any(|(scope, known)| scope.has(id) && known.has(write))
+        self.0
+            .iter()
+            .any(|(scope, known)| scope.has(id) && known.has(write))
     }
 
     /// The epochs of which it has seen more than the other, of whichever rows.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
         let ends = self.0.values().flat_map(Knowledge::ends);
-        ends.filter(|end| !other.0.values().any(|known| known.has(*end))).map(|end| end.epoch)
+        ends.filter(|end| !other.0.values().any(|known| known.has(*end)))
+            .map(|end| end.epoch)
     }
 
     /// True if both have seen writes of the same era: they belong to one federation.
@@ -129,9 +137,13 @@ impl Lineage {
 
     /// True if it knows more about policies than about tokens.
     pub(super) fn skips_tokens(&self) -> bool {
-        let Some(policies) = self.0.get(&CopyScope::Policies) else { return false };
+        let Some(policies) = self.0.get(&CopyScope::Policies) else {
+            return false;
+        };
         let tokens = self.0.get(&CopyScope::Access);
-        policies.ends().any(|end| tokens.is_none_or(|tokens| !tokens.has(end)))
+        policies
+            .ends()
+            .any(|end| tokens.is_none_or(|tokens| !tokens.has(end)))
     }
 
     /// What it says about these rows.
@@ -147,19 +159,30 @@ impl Lineage {
     }
 
     pub fn merge(&mut self, other: &Lineage) {
-        other.0.iter().for_each(|(scope, known)| self.learn(scope.clone(), known));
+        other
+            .0
+            .iter()
+            .for_each(|(scope, known)| self.learn(scope.clone(), known));
     }
 
     pub(super) fn learn(&mut self, scope: CopyScope, more: &Knowledge) {
         for (epoch, index) in &more.0 {
-            let known = self.0.entry(scope.clone()).or_default().0.entry(*epoch).or_default();
+            let known = self
+                .0
+                .entry(scope.clone())
+                .or_default()
+                .0
+                .entry(*epoch)
+                .or_default();
             *known = (*known).max(*index);
         }
     }
 
     /// Drops the epochs whose writes are also known under the name of a folded epoch.
     pub(super) fn forget_folded_epochs(&mut self) {
-        self.0.values_mut().for_each(Knowledge::forget_folded_epochs);
+        self.0
+            .values_mut()
+            .for_each(Knowledge::forget_folded_epochs);
     }
 
     pub(super) fn forget(&mut self, family: RowFamily) {
@@ -171,6 +194,10 @@ impl Lineage {
     }
 
     fn eras(&self) -> SortedSet<Era> {
-        self.0.values().flat_map(Knowledge::ends).map(EpochIndex::era).collect()
+        self.0
+            .values()
+            .flat_map(Knowledge::ends)
+            .map(EpochIndex::era)
+            .collect()
     }
 }

@@ -28,9 +28,17 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
         return true;
     }
     // A copy that was restored from a backup of its source also has the era of that source.
-    let cursor = copies.streams.get(&CopyScope::Access).and_then(|stream| stream.cursor);
+    let cursor = copies
+        .streams
+        .get(&CopyScope::Access)
+        .and_then(|stream| stream.cursor);
     let is_from_source = cursor.is_some_and(|cursor| cursor.era() == created.era());
-    !is_from_source && copies.lines.of(RowFamily::Access).epochs.has_era(created.era())
+    !is_from_source
+        && copies
+            .lines
+            .of(RowFamily::Access)
+            .epochs
+            .has_era(created.era())
 }
 
 /// The global tokens that this datacenter holds, and that its auth method has issued.
@@ -45,8 +53,12 @@ pub fn issued_tokens(copies: &CopyTables, acl: &AclTables, method: &str) -> Vec<
 /// True for a global token whose auth method this datacenter has deleted since the login. A method
 /// that was created again with the same name is another method.
 pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> bool {
-    let CopiedRow::Acl(row) = &token.row else { return false };
-    let Some(details) = row.token() else { return false };
+    let CopiedRow::Acl(row) = &token.row else {
+        return false;
+    };
+    let Some(details) = row.token() else {
+        return false;
+    };
     let Some(deleted_ms) = copies.deleted_methods.get(&details.method.to_lowercase()) else {
         return false;
     };
@@ -85,8 +97,13 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
         if let RowId::Acl(_, accessor) = &id {
             accessors.push(accessor.clone());
         }
-        let conflict = Conflict { kind: ConflictKind::OnlyThere, other: Some(token) };
-        Arc::make_mut(&mut writer.tables.copies).conflicts.insert(id, conflict);
+        let conflict = Conflict {
+            kind: ConflictKind::OnlyThere,
+            other: Some(token),
+        };
+        Arc::make_mut(&mut writer.tables.copies)
+            .conflicts
+            .insert(id, conflict);
     }
     accessors
 }
@@ -118,7 +135,10 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let index = writer.index;
     let copies = Arc::make_mut(&mut writer.tables.copies);
     let version = RowVersion {
-        created: EpochIndex { epoch: UNKNOWN_EPOCH, index },
+        created: EpochIndex {
+            epoch: UNKNOWN_EPOCH,
+            index,
+        },
         changed: copies.own_write(RowFamily::Access, index),
         branch: 0,
     };
@@ -138,8 +158,13 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
             && !copies.versions.contains_key(&id)
         {
             let restored = copies.with_version(CopiedRow::Acl(row.clone())).version;
-            let version = RowVersion { created: earlier.created, ..restored };
-            copies.versions.insert(id, (version, row.modify_index.max(row.create_index)));
+            let version = RowVersion {
+                created: earlier.created,
+                ..restored
+            };
+            copies
+                .versions
+                .insert(id, (version, row.modify_index.max(row.create_index)));
         }
     }
 }

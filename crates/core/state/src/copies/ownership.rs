@@ -46,6 +46,12 @@ pub struct Voucher([u8; 32]);
 
 impl Claim {
     pub fn voucher(&self, secret: &str) -> Voucher {
-        Voucher(digest(&(self.term, &self.primary, &self.former, &self.token, secret)))
+        Voucher(digest(&(
+            self.term,
+            &self.primary,
+            &self.former,
+            &self.token,
+            secret,
+        )))
     }
 }

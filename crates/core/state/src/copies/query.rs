@@ -83,7 +83,11 @@ impl CopyQuery {
     pub(crate) fn topics(&self) -> Vec<Topic> {
         match &self.scope {
             CopyScope::Keys(prefix) => {
-                vec![Topic::KvPrefix(prefix.clone()), Topic::FeedJournal, Topic::Copies]
+                vec![
+                    Topic::KvPrefix(prefix.clone()),
+                    Topic::FeedJournal,
+                    Topic::Copies,
+                ]
             }
             _ => vec![Topic::Copies],
         }

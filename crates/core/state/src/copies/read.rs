@@ -36,7 +36,9 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index,
     let after = query.after.filter(|after| epochs.continues_from(*after));
     // A server that is behind the one that answered last must not wake the copy.
     let is_behind = after.is_some_and(|after| after.index > head.position.index);
-    let changed = after.filter(|_| !is_behind).and_then(|it| changed(view, &query.scope, it.index));
+    let changed = after
+        .filter(|_| !is_behind)
+        .and_then(|it| changed(view, &query.scope, it.index));
     let has_news = match (&changed, after) {
         (Some(ids), Some(after)) => !ids.is_empty() || has_moved(view, query, &head, after),
         _ => true,
@@ -57,16 +59,19 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index,
         history_off: Vec::new(),
     };
     match (query.detail, changed) {
-        (CopyDetail::OwnToken, _) => {
-            changes.rows.extend(view.copied_row(&RowId::acl(AclKind::Token, rights.accessor())))
-        }
+        (CopyDetail::OwnToken, _) => changes
+            .rows
+            .extend(view.copied_row(&RowId::acl(AclKind::Token, rights.accessor()))),
         (CopyDetail::Position, _) => {}
         _ if !has_news => {}
         (CopyDetail::Changes, Some(ids)) => add_rows(view, ids, &mut changes),
         _ => add_all(view, &query.scope, &mut changes),
     }
     if query.detail != CopyDetail::OwnToken && !rights.allows(Resource::Acl.write("")) {
-        changes.rows.iter_mut().for_each(|it| hide_secret(&mut it.row));
+        changes
+            .rows
+            .iter_mut()
+            .for_each(|it| hide_secret(&mut it.row));
     }
     (index, Body::Copies(Some(changes.into())))
 }
@@ -77,17 +82,26 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     // The lineage ends with the last write of these rows, and not with the last entry. The entry of
     // an election moves to the new epoch only when `BeginEpoch` is applied.
     let last_write = match family {
-        RowFamily::Keys => line.log.last.max(view.kv().newest_index()).max(tables.erased_at),
+        RowFamily::Keys => line
+            .log
+            .last
+            .max(view.kv().newest_index())
+            .max(tables.erased_at),
         RowFamily::Access | RowFamily::Entries => line.log.last,
     };
     let position_index = match family {
         RowFamily::Keys => view.index(),
         RowFamily::Access | RowFamily::Entries => {
-            let changed = last_write.max(line.log.floor).max(view.tables().index_min());
+            let changed = last_write
+                .max(line.log.floor)
+                .max(view.tables().index_min());
             changed.max(line.epochs.present_start())
         }
     };
-    let streams = tables.streams.iter().filter(|(copied, _)| copied.shared_with(scope).is_some());
+    let streams = tables
+        .streams
+        .iter()
+        .filter(|(copied, _)| copied.shared_with(scope).is_some());
     let upstream =
         streams.flat_map(|(_, it)| [&it.settings.source].into_iter().chain(&it.upstream));
     SourceHead {
@@ -96,7 +110,12 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
         epochs: line.epochs.first_of_each_era(),
         origins: match family {
             RowFamily::Access => Vec::from_iter(view.acl().origin().map(|it| it.to_string())),
-            RowFamily::Entries => view.trust().roots.iter().map(|root| root.id.clone()).collect(),
+            RowFamily::Entries => view
+                .trust()
+                .roots
+                .iter()
+                .map(|root| root.id.clone())
+                .collect(),
             RowFamily::Keys => vec![view.system().cluster_id.to_string()],
         },
         upstream: upstream.cloned().collect(),
@@ -118,7 +137,10 @@ fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: EpochInde
 fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<SortedMap<RowId, Index>> {
     let CopyScope::Keys(prefix) = scope else {
         let log = &view.copies().lines.of(scope.family()).log;
-        let ids = log.rows.after(since).map(|(index, id)| (id.clone(), *index));
+        let ids = log
+            .rows
+            .after(since)
+            .map(|(index, id)| (id.clone(), *index));
         return (since >= log.floor).then(|| ids.filter(|(id, _)| scope.has(id)).collect());
     };
     let journal = view.journal();
@@ -131,7 +153,8 @@ fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<SortedMap<Row
         if let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref())
             && row.key().starts_with(&prefix.0)
         {
-            ids.entry(RowId::Key(row.key_owned())).or_insert(change.index);
+            ids.entry(RowId::Key(row.key_owned()))
+                .or_insert(change.index);
         }
     }
     Some(ids)
@@ -154,28 +177,54 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     changes.rows.extend(view.copied_rows(scope));
     for (index, id) in line.log.rows.after(Index(0)) {
         if scope.has(id) && find_row(view.tables(), id).is_none() {
-            changes.deleted.push((id.clone(), line.epochs.write_at(*index)));
+            changes
+                .deleted
+                .push((id.clone(), line.epochs.write_at(*index)));
         }
     }
     if *scope == CopyScope::Entries {
-        for (id, deletion) in view.copies().deleted_intentions.iter().filter(|(_, it)| it.is_own) {
-            changes.deleted_intentions.push((id.clone(), line.epochs.write_at(deletion.index)));
+        for (id, deletion) in view
+            .copies()
+            .deleted_intentions
+            .iter()
+            .filter(|(_, it)| it.is_own)
+        {
+            changes
+                .deleted_intentions
+                .push((id.clone(), line.epochs.write_at(deletion.index)));
         }
     }
-    let CopyScope::Keys(prefix) = scope else { return };
-    for (target, index) in view.copies().purges.iter().filter(|(it, _)| it.overlaps(prefix)) {
+    let CopyScope::Keys(prefix) = scope else {
+        return;
+    };
+    for (target, index) in view
+        .copies()
+        .purges
+        .iter()
+        .filter(|(it, _)| it.overlaps(prefix))
+    {
         let key = prefix.max(&target.key).clone();
-        changes.purges.push((KeyOrPrefix { key, ..*target }, line.epochs.write_at(*index)));
+        changes
+            .purges
+            .push((KeyOrPrefix { key, ..*target }, line.epochs.write_at(*index)));
     }
-    let inner = view.history().prefixes_off().filter(|off| off.0.starts_with(&prefix.0));
+    let inner = view
+        .history()
+        .prefixes_off()
+        .filter(|off| off.0.starts_with(&prefix.0));
     let whole = view.history().is_off(&prefix.0).then_some(prefix);
-    changes.history_off.extend(whole.into_iter().chain(inner).cloned());
+    changes
+        .history_off
+        .extend(whole.into_iter().chain(inner).cloned());
 }
 
 fn hide_secret(row: &mut CopiedRow) {
     if let CopiedRow::Acl(row) = row
         && row.token().is_some()
-        && let AclRow { details: Details::Token(token), .. } = Arc::make_mut(row)
+        && let AclRow {
+            details: Details::Token(token),
+            ..
+        } = Arc::make_mut(row)
     {
         token.secret = HIDDEN.into();
     }

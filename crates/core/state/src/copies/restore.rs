@@ -31,13 +31,27 @@ pub(crate) fn restore(
     line.log = ChangeLog::default();
     (line.log.floor, line.log.last) = (index, index);
     tables.learned.forget(family);
-    tables.learned.merge(&backup.learned.within(&family.scope()));
+    tables
+        .learned
+        .merge(&backup.learned.within(&family.scope()));
     let versions_before = tables.versions.clone();
-    let others = versions_before.iter().filter(|(id, _)| id.family() != family);
-    let restored = backup.versions.iter().filter(|(id, _)| id.family() == family);
-    tables.versions = others.chain(restored).map(|(id, it)| (id.clone(), *it)).collect();
+    let others = versions_before
+        .iter()
+        .filter(|(id, _)| id.family() != family);
+    let restored = backup
+        .versions
+        .iter()
+        .filter(|(id, _)| id.family() == family);
+    tables.versions = others
+        .chain(restored)
+        .map(|(id, it)| (id.clone(), *it))
+        .collect();
     tables.forget_conflicts(&family.scope());
-    for (_, stream) in tables.streams.iter_mut().filter(|(scope, _)| scope.family() == family) {
+    for (_, stream) in tables
+        .streams
+        .iter_mut()
+        .filter(|(scope, _)| scope.family() == family)
+    {
         stream.lose_cursor(index);
     }
     if family == RowFamily::Access {
@@ -57,9 +71,14 @@ pub(crate) fn restore(
 /// A copy that has missed a revocation would take its token for one that the restore has lost.
 fn repeat_revocations(writer: &mut Writer<'_>) {
     let copies = &writer.tables.copies;
-    let gone = copies.revoked().filter(|id| find_row(writer.tables, id).is_none());
+    let gone = copies
+        .revoked()
+        .filter(|id| find_row(writer.tables, id).is_none());
     let gone = Vec::from_iter(gone.cloned());
-    let log = &mut Arc::make_mut(&mut writer.tables.copies).lines.of_mut(RowFamily::Access).log;
+    let log = &mut Arc::make_mut(&mut writer.tables.copies)
+        .lines
+        .of_mut(RowFamily::Access)
+        .log;
     gone.into_iter().for_each(|id| log.add(id, writer.index));
 }
 

@@ -176,12 +176,15 @@ impl CopyTables {
 
     /// True if the source never had this row, so that it may be deleted here.
     pub fn is_only_here(&self, id: &RowId) -> bool {
-        self.conflict(id).is_some_and(|conflict| conflict.kind == ConflictKind::OnlyHere)
+        self.conflict(id)
+            .is_some_and(|conflict| conflict.kind == ConflictKind::OnlyHere)
     }
 
     /// True once it has copied some of these rows from a source that records lineage.
     pub fn has_learned(&self, scope: &CopyScope) -> bool {
-        self.learned.parts().any(|(known, _)| known.shared_with(scope).is_some())
+        self.learned
+            .parts()
+            .any(|(known, _)| known.shared_with(scope).is_some())
     }
 
     /// True if it has copied without the tokens, and has not compared all rows since.
@@ -194,8 +197,13 @@ impl CopyTables {
     /// of an earlier version arrive as ordinary writes.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {
         let is_promoted = scope.family() != RowFamily::Keys
-            && self.ownership.as_ref().is_some_and(|ownership| ownership.claim.is_some());
-        self.streams.get(scope).filter(|_| is_promoted || self.has_learned(scope))
+            && self
+                .ownership
+                .as_ref()
+                .is_some_and(|ownership| ownership.claim.is_some());
+        self.streams
+            .get(scope)
+            .filter(|_| is_promoted || self.has_learned(scope))
     }
 
     /// The writes that it has made or copied.
@@ -214,7 +222,10 @@ impl CopyTables {
     /// The writes that it has copied, and its own up to an index.
     pub(super) fn lineage(&self, scope: &CopyScope, last: Index) -> Lineage {
         let mut lineage = self.learned.within(scope);
-        lineage.learn(scope.clone(), &self.lines.of(scope.family()).epochs.knowledge(last));
+        lineage.learn(
+            scope.clone(),
+            &self.lines.of(scope.family()).epochs.knowledge(last),
+        );
         lineage
     }
 
@@ -230,7 +241,11 @@ impl CopyTables {
     pub fn with_version(&self, row: CopiedRow) -> VersionedRow {
         let id = row.id();
         let (epochs, stored) = (&self.lines.of(id.family()).epochs, self.versions.get(&id));
-        let copied = |index| stored.filter(|(_, at)| index <= *at).map(|(version, _)| version);
+        let copied = |index| {
+            stored
+                .filter(|(_, at)| index <= *at)
+                .map(|(version, _)| version)
+        };
         let (created, changed) = (row.create_index(), row.modify_index());
         let version = RowVersion {
             created: copied(created).map_or(epochs.write_at(created), |copied| copied.created),
@@ -247,13 +262,15 @@ impl CopyTables {
 
     /// True if an intention was deleted here, and a source with this lineage may not know that.
     pub fn has_unseen_deletion(&self, id: &IntentionId, source: &Lineage) -> bool {
-        self.deleted_intentions.get(id).is_some_and(|deletion| match deletion.is_own {
-            true => {
-                let write = self.own_write(RowFamily::Entries, deletion.index);
-                !source.knows(&RowId::Entry(id.entry.clone()), write)
-            }
-            false => !source.covers(&self.learned.within(&CopyScope::Entries)),
-        })
+        self.deleted_intentions
+            .get(id)
+            .is_some_and(|deletion| match deletion.is_own {
+                true => {
+                    let write = self.own_write(RowFamily::Entries, deletion.index);
+                    !source.knows(&RowId::Entry(id.entry.clone()), write)
+                }
+                false => !source.covers(&self.learned.within(&CopyScope::Entries)),
+            })
     }
 
     /// True for the last tokens that were deleted here. The lineage alone misses one that returns

@@ -21,7 +21,11 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     if let (Command::History(HistoryCommand::Purge(target)), Outcome::Written { .. }) =
         (command, outcome)
     {
-        add_purge(Arc::make_mut(&mut writer.tables.copies), target, writer.index);
+        add_purge(
+            Arc::make_mut(&mut writer.tables.copies),
+            target,
+            writer.index,
+        );
     }
     if matches!(command, Command::History(command) if command.forgets_values()) {
         Arc::make_mut(&mut writer.tables.copies).erased_at = writer.index;
@@ -57,7 +61,9 @@ fn begin(writer: &mut Writer<'_>) {
     }
     let (_, epoch) = system.cluster_id.as_u64_pair();
     for family in RowFamily::ALL {
-        let line = Arc::make_mut(&mut writer.tables.copies).lines.of_mut(family);
+        let line = Arc::make_mut(&mut writer.tables.copies)
+            .lines
+            .of_mut(family);
         line.epochs.begin(epoch, Index(0));
         (line.log.floor, line.log.last) = (writer.index, writer.index);
     }
@@ -74,12 +80,17 @@ fn changed_rows(writer: &mut Writer<'_>, command: &Command) -> Vec<RowId> {
     }
     let tables = &writer.tables.copies;
     if !tables.streams.is_empty() || !tables.versions.is_empty() {
-        let rows =
-            writer.keys.iter().filter_map(|(before, after)| before.as_ref().or(after.as_ref()));
+        let rows = writer
+            .keys
+            .iter()
+            .filter_map(|(before, after)| before.as_ref().or(after.as_ref()));
         let is_of_copy = |id: &RowId| {
             tables.streams.keys().any(|scope| scope.has(id)) || tables.versions.contains_key(id)
         };
-        ids.extend(rows.map(|row| RowId::Key(row.key_owned())).filter(is_of_copy));
+        ids.extend(
+            rows.map(|row| RowId::Key(row.key_owned()))
+                .filter(is_of_copy),
+        );
     }
     ids
 }
@@ -94,7 +105,9 @@ fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index
 /// True if those who copy from here must wake. For keys, the events of the keys do that.
 fn note(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
-    let is_copied = stream.map(|(_, stream)| stream.lose_cursor(index)).is_some();
+    let is_copied = stream
+        .map(|(_, stream)| stream.lose_cursor(index))
+        .is_some();
     let (family, is_revocation) = (id.family(), tables.was_revoked(&id));
     let log = &mut tables.lines.of_mut(family).log;
     let is_first = log.last.max(log.floor) != index;

@@ -88,14 +88,19 @@ pub struct CopyProgress {
 /// # Errors
 /// If the caller is not a server, or may not write each row that is adopted.
 pub(crate) fn admit(rights: &Rights, command: &CopyCommand) -> Result<(), Denial> {
-    let CopyCommand::Adopt { put, delete } = command else { return Err(Denial::ServersOnly) };
+    let CopyCommand::Adopt { put, delete } = command else {
+        return Err(Denial::ServersOnly);
+    };
     rights.require(Resource::Operator.write(""))?;
-    put.iter().map(CopiedRow::id).chain(delete.iter().cloned()).try_for_each(|id| match &id {
-        RowId::Acl(..) => rights.require(Resource::Acl.write("")),
-        RowId::Entry(key) => kind::need(&key.kind, &key.name, Access::Write)
-            .map_or(Ok(()), |need| rights.require(need)),
-        RowId::Key(key) => rights.require(Resource::Key.write(key)),
-    })
+    put.iter()
+        .map(CopiedRow::id)
+        .chain(delete.iter().cloned())
+        .try_for_each(|id| match &id {
+            RowId::Acl(..) => rights.require(Resource::Acl.write("")),
+            RowId::Entry(key) => kind::need(&key.kind, &key.name, Access::Write)
+                .map_or(Ok(()), |need| rights.require(need)),
+            RowId::Key(key) => rights.require(Resource::Key.write(key)),
+        })
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &CopyCommand) -> Outcome {
@@ -111,7 +116,10 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CopyCommand) -> Outcome {
         CopyCommand::Store(part) => store_part(writer, part),
         CopyCommand::Token(token, position) => store_token(writer, token, *position),
         CopyCommand::DeleteIntention(id) => intentions::delete_absent(writer, id),
-        CopyCommand::BeginEpoch { random, first_index } => {
+        CopyCommand::BeginEpoch {
+            random,
+            first_index,
+        } => {
             begin_epochs(writer, *random, *first_index);
             true
         }
@@ -128,7 +136,11 @@ fn tables<'a>(writer: &'a mut Writer<'_>) -> &'a mut CopyTables {
 
 fn begin_epochs(writer: &mut Writer<'_>, random: u64, first_index: Index) {
     for family in RowFamily::ALL {
-        tables(writer).lines.of_mut(family).epochs.begin_for_leader(random, first_index);
+        tables(writer)
+            .lines
+            .of_mut(family)
+            .epochs
+            .begin_for_leader(random, first_index);
     }
     writer.events.push(Event::Copies);
 }
@@ -161,21 +173,31 @@ fn arrange(writer: &mut Writer<'_>, arrangement: &Arrangement) -> bool {
         tables.staged.remove(&scope);
     }
     for (scope, settings) in &arrangement.streams {
-        tables.streams.entry(scope.clone()).or_insert_with(|| Stream {
-            settings: settings.clone(),
-            revision: index,
-            next_part: None,
-            cursor: None,
-            is_foreign: false,
-            upstream: Vec::new(),
-        });
+        tables
+            .streams
+            .entry(scope.clone())
+            .or_insert_with(|| Stream {
+                settings: settings.clone(),
+                revision: index,
+                next_part: None,
+                cursor: None,
+                is_foreign: false,
+                upstream: Vec::new(),
+            });
     }
     writer.events.push(Event::Copies);
     true
 }
 
 fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
-    let PlanPart { scope, revision, plan, number, changes, end } = part;
+    let PlanPart {
+        scope,
+        revision,
+        plan,
+        number,
+        changes,
+        end,
+    } = part;
     let is_next = |stream: &Stream| match number {
         0 => stream.revision == *revision,
         _ => stream.next_part == Some((*plan, *number)),
@@ -183,7 +205,11 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
     if !writer.tables.copies.streams.get(scope).is_some_and(is_next) {
         return false;
     }
-    let mut all = tables(writer).staged.remove(scope).filter(|_| *number > 0).unwrap_or_default();
+    let mut all = tables(writer)
+        .staged
+        .remove(scope)
+        .filter(|_| *number > 0)
+        .unwrap_or_default();
     match end {
         PartEnd::Hold => {
             for change in changes {
@@ -230,7 +256,9 @@ fn store<'a>(
     let folds_epochs = writer.tables.system.level >= LEVEL_EXPIRY;
     let tables = tables(writer);
     let before = tables.learned.clone();
-    learned.iter().for_each(|learned| tables.learned.merge(learned));
+    learned
+        .iter()
+        .for_each(|learned| tables.learned.merge(learned));
     if folds_epochs {
         tables.learned.forget_folded_epochs();
     }
@@ -243,7 +271,9 @@ fn store<'a>(
 
 fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochIndex) -> bool {
     let index = writer.index;
-    let Some(stream) = tables(writer).streams.get_mut(&CopyScope::Access) else { return false };
+    let Some(stream) = tables(writer).streams.get_mut(&CopyScope::Access) else {
+        return false;
+    };
     // The stream must have its policies, and must still be able to bring its deletion.
     let is_open = |cursor: EpochIndex| cursor.epoch == position.epoch && cursor <= position;
     if stream.is_foreign || !stream.cursor.is_some_and(is_open) {
@@ -275,7 +305,13 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         RowChange::Merge(row, version) => {
             put(writer, row);
             let changed = writer.tables.copies.own_write(row.id().family(), index);
-            (row.id(), Some(RowVersion { changed, ..*version }))
+            (
+                row.id(),
+                Some(RowVersion {
+                    changed,
+                    ..*version
+                }),
+            )
         }
         RowChange::Delete(id) => {
             delete(writer, id);
@@ -324,9 +360,13 @@ fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(
 fn put(writer: &mut Writer<'_>, row: &CopiedRow) {
     match row {
         CopiedRow::Acl(row) => acl::copy(writer, &CopyChange::Put(Box::new((**row).clone()))),
-        CopiedRow::Entry(row) => {
-            write_entries(writer, EntryCommand { put: vec![(**row).clone()], ..Default::default() })
-        }
+        CopiedRow::Entry(row) => write_entries(
+            writer,
+            EntryCommand {
+                put: vec![(**row).clone()],
+                ..Default::default()
+            },
+        ),
         CopiedRow::Key(row) => kv::replace(writer, &row.key_owned(), Some(row)),
     }
 }
@@ -335,9 +375,13 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
     match id {
         _ if find_row(writer.tables, id).is_none() => {}
         RowId::Acl(kind, id) => acl::copy(writer, &CopyChange::Delete(*kind, id.clone())),
-        RowId::Entry(key) => {
-            write_entries(writer, EntryCommand { delete: vec![key.clone()], ..Default::default() })
-        }
+        RowId::Entry(key) => write_entries(
+            writer,
+            EntryCommand {
+                delete: vec![key.clone()],
+                ..Default::default()
+            },
+        ),
         RowId::Key(key) => kv::replace(writer, key, None),
     }
 }
@@ -347,5 +391,12 @@ fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     // No lineage has the deletions of a foreign source, so they count as this datacenter's.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
     let is_own = stream.is_some_and(|stream| stream.is_foreign);
-    super::write_entries(writer, &EntryCommand { checked_at, ..command }, is_own);
+    super::write_entries(
+        writer,
+        &EntryCommand {
+            checked_at,
+            ..command
+        },
+        is_own,
+    );
 }

@@ -53,7 +53,10 @@ struct Page {
 impl Page {
     fn push(&mut self, mut slot: Slot, bytes: usize) {
         let (word, bit) = slot.sort.place();
-        self.sorts.get_mut(word).into_iter().for_each(|word| *word |= bit);
+        self.sorts
+            .get_mut(word)
+            .into_iter()
+            .for_each(|word| *word |= bit);
         loop {
             let refused = match self.slots.get(self.len) {
                 Some(free) => free.set(slot).err(),
@@ -62,7 +65,10 @@ impl Page {
             let Some(refused) = refused else { break };
             // The page is new, or a clone of the store has gone on.
             let taken = self.slots.iter().take(self.len).cloned();
-            self.slots = taken.chain(repeat_with(OnceLock::new)).take(PAGE_CHANGES).collect();
+            self.slots = taken
+                .chain(repeat_with(OnceLock::new))
+                .take(PAGE_CHANGES)
+                .collect();
             slot = refused;
         }
         (self.len, self.bytes) = (self.len + 1, self.bytes + bytes);
@@ -76,7 +82,11 @@ impl Page {
     }
 
     fn newest_first(&self) -> impl Iterator<Item = &Slot> {
-        self.slots.iter().take(self.len).rev().filter_map(OnceLock::get)
+        self.slots
+            .iter()
+            .take(self.len)
+            .rev()
+            .filter_map(OnceLock::get)
     }
 }
 
@@ -154,10 +164,12 @@ impl FeedJournal {
         catalogs: Option<[&CatalogTables; 2]>,
         of_mesh: Vec<[Option<Row>; 2]>,
     ) -> bool {
-        let keys =
-            keys.into_iter().map(|(before, after)| [before, after].map(|it| it.map(Row::Key)));
-        let of_catalog =
-            catalogs.into_iter().flat_map(|catalogs| catalog_changes(catalogs, events));
+        let keys = keys
+            .into_iter()
+            .map(|(before, after)| [before, after].map(|it| it.map(Row::Key)));
+        let of_catalog = catalogs
+            .into_iter()
+            .flat_map(|catalogs| catalog_changes(catalogs, events));
         let mut is_lost = events.contains(&Event::Reset);
         let mut entry_bytes = 0;
         for (place, [before, after]) in (0..).zip(keys.chain(of_catalog).chain(of_mesh)) {
@@ -167,7 +179,15 @@ impl FeedJournal {
             if is_lost {
                 break;
             }
-            self.push(Change { index, place, before, after }, bytes);
+            self.push(
+                Change {
+                    index,
+                    place,
+                    before,
+                    after,
+                },
+                bytes,
+            );
         }
         if is_lost {
             self.clear(index);
@@ -184,15 +204,27 @@ impl FeedJournal {
     pub fn clear(&mut self, index: Index) {
         let session_deletions = std::mem::take(&mut self.session_deletions);
         let (floor, turned) = (Some(index), index);
-        *self = FeedJournal { floor, turned, session_deletions, ..FeedJournal::default() };
+        *self = FeedJournal {
+            floor,
+            turned,
+            session_deletions,
+            ..FeedJournal::default()
+        };
     }
 
     fn push(&mut self, change: Change, bytes: usize) {
         let sorts = change.before.iter().chain(&change.after).map(Sort::of_row);
-        let sort = sorts.reduce(|one, other| if one == other { one } else { Sort::Instance(None) });
+        let sort = sorts.reduce(|one, other| {
+            if one == other {
+                one
+            } else {
+                Sort::Instance(None)
+            }
+        });
         let Some(sort) = sort else { return };
         if self.last_page.len == PAGE_CHANGES || self.last_page.bytes >= PAGE_BYTES {
-            self.full_pages.push_back(std::mem::take(&mut self.last_page));
+            self.full_pages
+                .push_back(std::mem::take(&mut self.last_page));
         }
         self.last_page.push(Slot { sort, change }, bytes);
         self.bytes += bytes;
@@ -225,7 +257,9 @@ impl FeedJournal {
         let slots = pages.flat_map(Page::newest_first);
         let slots = slots.take_while(is_new);
         let slots = slots.filter(move |slot| sorts.iter().any(|sort| sort.may_be(slot.sort)));
-        slots.map(|slot| &slot.change).filter(move |change| !position.includes(change))
+        slots
+            .map(|slot| &slot.change)
+            .filter(move |change| !position.includes(change))
     }
 }
 
@@ -235,12 +269,19 @@ pub(crate) fn mesh_changes(tables: [&Tables; 2], events: &[Event]) -> Vec<[Optio
     for event in events {
         if let Event::ConfigEntry(key) = event {
             changes.push(tables.map(|it| {
-                it.connect.mesh.entries.get(&key.kind, &key.name).cloned().map(Row::Entry)
+                it.connect
+                    .mesh
+                    .entries
+                    .get(&key.kind, &key.name)
+                    .cloned()
+                    .map(Row::Entry)
             }));
         }
     }
     let [before, after] = tables.map(|it| Trust::of(&it.connect).roots);
-    let new = after.iter().filter(|root| before.iter().all(|old| old.id != root.id));
+    let new = after
+        .iter()
+        .filter(|root| before.iter().all(|old| old.id != root.id));
     for root in before.iter().chain(new) {
         let [old, new] =
             [&before, &after].map(|all| all.iter().find(|it| it.id == root.id).cloned());
@@ -269,7 +310,10 @@ fn catalog_changes(
         }
     }
     for (node, id) in &checks {
-        for check in catalogs.iter().filter_map(|catalog| catalog.check(node, id)) {
+        for check in catalogs
+            .iter()
+            .filter_map(|catalog| catalog.check(node, id))
+        {
             match check.service_id.is_empty() {
                 true => whole_nodes.insert(node.clone()),
                 false => instances.insert((node.clone(), check.service_id.clone())),
@@ -279,7 +323,11 @@ fn catalog_changes(
     for node in whole_nodes.union(&nodes) {
         // Those that it has lost have their own events.
         let [_, after] = catalogs;
-        instances.extend(after.services_on(node).map(|row| (node.clone(), row.id.clone())));
+        instances.extend(
+            after
+                .services_on(node)
+                .map(|row| (node.clone(), row.id.clone())),
+        );
     }
     let nodes = nodes
         .into_iter()
@@ -290,9 +338,14 @@ fn catalog_changes(
     let checks = checks.into_iter().map(move |(node, id)| {
         catalogs.map(|catalog| catalog.check(&node, &id).cloned().map(Row::Check))
     });
-    nodes.chain(instances).chain(checks).filter(|rows| rows.iter().any(Option::is_some))
+    nodes
+        .chain(instances)
+        .chain(checks)
+        .filter(|rows| rows.iter().any(Option::is_some))
 }
 
 fn instance(catalog: &CatalogTables, (node, id): &InstanceKey) -> Option<Instance> {
-    catalog.with_checks(catalog.service(node, id).into_iter()).next()
+    catalog
+        .with_checks(catalog.service(node, id).into_iter())
+        .next()
 }

@@ -73,7 +73,9 @@ impl FeedTopic {
             Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {
                 Some(FeedTopic::Prefix(prefix.clone()))
             }
-            Query::Catalog(CatalogQuery { what, near: None, .. }) => match what {
+            Query::Catalog(CatalogQuery {
+                what, near: None, ..
+            }) => match what {
                 Catalog::Service(read) | Catalog::ServiceStatus(read) if !read.connect => {
                     Some(FeedTopic::Service(read.service.folded()))
                 }
@@ -189,8 +191,14 @@ impl Batch {
     }
 
     pub fn rows(&self) -> impl Iterator<Item = &Row> {
-        let changed = self.changes.iter().flat_map(|change| [&change.before, &change.after]);
-        self.snapshot.iter().flat_map(|(_, rows)| rows).chain(changed.flatten())
+        let changed = self
+            .changes
+            .iter()
+            .flat_map(|change| [&change.before, &change.after]);
+        self.snapshot
+            .iter()
+            .flat_map(|(_, rows)| rows)
+            .chain(changed.flatten())
     }
 
     /// True if the reader at this position must take the snapshot even if the snapshot has a lower
@@ -211,7 +219,10 @@ impl Batch {
 
     /// What a batch that was read from `from` is to a reader at another position.
     pub fn fit(&self, from: Position, reader: Position) -> Fit {
-        let has_begun = self.changes.first().is_some_and(|first| reader.includes(first));
+        let has_begun = self
+            .changes
+            .first()
+            .is_some_and(|first| reader.includes(first));
         let is_other = self.end.scope != reader.scope
             || self.end.epoch != reader.epoch
             || self.snapshot.is_some();

@@ -30,7 +30,12 @@ impl Position {
 
     /// The position of a reader that knows only an index.
     pub const fn at(index: Index) -> Position {
-        Position { index, place: None, scope: None, epoch: 0 }
+        Position {
+            index,
+            place: None,
+            scope: None,
+            epoch: 0,
+        }
     }
 
     /// True if a reader at this position has a change.
@@ -75,13 +80,20 @@ impl From<Position> for EncodedPosition {
             origin: (u32::from(scope.cluster) << 16) | u32::from(position.epoch),
             rights: scope.rights,
         });
-        EncodedPosition { index: position.index, place: position.place, scope }
+        EncodedPosition {
+            index: position.index,
+            place: position.place,
+            scope,
+        }
     }
 }
 
 impl From<EncodedPosition> for Position {
     fn from(encoded: EncodedPosition) -> Position {
-        let mut position = Position { place: encoded.place, ..Position::at(encoded.index) };
+        let mut position = Position {
+            place: encoded.place,
+            ..Position::at(encoded.index)
+        };
         if let Some(EncodedScope { origin, rights }) = encoded.scope {
             let [cluster, epoch] = halves(origin);
             position.scope = Some(Scope { cluster, rights });
@@ -94,5 +106,8 @@ impl From<EncodedPosition> for Position {
 /// The high and the low half of a number.
 pub(super) fn halves(number: u32) -> [u16; 2] {
     let [first, second, third, fourth] = number.to_be_bytes();
-    [u16::from_be_bytes([first, second]), u16::from_be_bytes([third, fourth])]
+    [
+        u16::from_be_bytes([first, second]),
+        u16::from_be_bytes([third, fourth]),
+    ]
 }

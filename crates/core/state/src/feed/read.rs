@@ -21,18 +21,42 @@ use crate::watch::Topic;
 pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<(Index, Batch)> {
     let cluster_id = view.system().cluster_id;
     let [cluster, _] = halves(cluster_id.as_fields().0);
-    let scope = Scope { cluster, rights: rights.fingerprint() };
+    let scope = Scope {
+        cluster,
+        rights: rights.fingerprint(),
+    };
     let epoch = epoch_hashes(view, view.index()).next().unwrap_or_default();
-    let end = Position { index: settled_index(view), place: None, scope: Some(scope), epoch };
-    let reading = Reading { view, query, rights };
-    let batch = Batch { end, expires_ms: rights.expires_ms(), ..Batch::default() };
-    let Some(after) = query.after else { return reading.snapshot(ResetCause::Start, batch) };
+    let end = Position {
+        index: settled_index(view),
+        place: None,
+        scope: Some(scope),
+        epoch,
+    };
+    let reading = Reading {
+        view,
+        query,
+        rights,
+    };
+    let batch = Batch {
+        end,
+        expires_ms: rights.expires_ms(),
+        ..Batch::default()
+    };
+    let Some(after) = query.after else {
+        return reading.snapshot(ResetCause::Start, batch);
+    };
     let is_ahead = after.index > end.index;
     let waking_index = Index(after.index.0.saturating_add(1));
     let cause = match after.scope {
         // This server may only lag, so it must not take the reader back to its own state.
         Some(known) if is_ahead && (known.cluster == scope.cluster || cluster_id.is_nil()) => {
-            return Some((waking_index, Batch { end: after, ..batch }));
+            return Some((
+                waking_index,
+                Batch {
+                    end: after,
+                    ..batch
+                },
+            ));
         }
         Some(known) if known.cluster != scope.cluster => ResetCause::UnknownPosition,
         Some(known) if known.rights != scope.rights => ResetCause::Rights,
@@ -41,10 +65,20 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
         _ if view.journal().reaches(after, end.index) => {
             return Some(reading.changes(after, batch));
         }
-        _ if query.topics.iter().all(|topic| reading.index(topic).index <= after.whole_index()) => {
+        _ if query
+            .topics
+            .iter()
+            .all(|topic| reading.index(topic).index <= after.whole_index()) =>
+        {
             let topic = query.topics.first().filter(|_| query.is_for_view);
             let topic_index = topic.map(|topic| reading.index(topic));
-            return Some((view.journal().turned, Batch { topic_index, ..batch }));
+            return Some((
+                view.journal().turned,
+                Batch {
+                    topic_index,
+                    ..batch
+                },
+            ));
         }
         _ => ResetCause::TooOld,
     };
@@ -55,7 +89,11 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
 /// The newest index whose epoch is final. The empty entry of an election moves to the new epoch
 /// with the next entry, so a position at its index would then look like a lost write.
 fn settled_index(view: &View) -> Index {
-    let is_last_empty = view.system().age_clock.as_ref().is_some_and(AgeClock::is_interrupted);
+    let is_last_empty = view
+        .system()
+        .age_clock
+        .as_ref()
+        .is_some_and(AgeClock::is_interrupted);
     Index(view.index().0.saturating_sub(u64::from(is_last_empty)))
 }
 
@@ -72,16 +110,25 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let [_, first_hash] = halves(cluster_id.as_fields().0);
     let (_, first_epoch) = cluster_id.as_u64_pair();
     let implied_epoch = (!view.copies().has_begun()).then_some(first_epoch);
-    view.copies().epochs_since(since).chain(implied_epoch).map(move |epoch| {
-        let difference = (epoch ^ first_epoch).to_be_bytes();
-        let (words, _) = difference.as_chunks::<2>();
-        words.iter().fold(first_hash, |hash, word| hash ^ u16::from_be_bytes(*word))
-    })
+    view.copies()
+        .epochs_since(since)
+        .chain(implied_epoch)
+        .map(move |epoch| {
+            let difference = (epoch ^ first_epoch).to_be_bytes();
+            let (words, _) = difference.as_chunks::<2>();
+            words
+                .iter()
+                .fold(first_hash, |hash, word| hash ^ u16::from_be_bytes(*word))
+        })
 }
 
 /// What wakes a reader.
 pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
-    let mut all: Vec<_> = query.topics.iter().flat_map(|it| view.topics(&it.query())).collect();
+    let mut all: Vec<_> = query
+        .topics
+        .iter()
+        .flat_map(|it| view.topics(&it.query()))
+        .collect();
     all.extend((!query.topics.is_empty()).then_some(Topic::FeedJournal));
     all.order();
     all.dedup();
@@ -100,18 +147,41 @@ impl Reading<'_> {
         for (number, topic) in topics.iter().enumerate() {
             let answer = self.view.answer(&topic.query(), self.rights);
             let is_new = |row: &Row| !topics.iter().take(number).any(|earlier| earlier.has(row));
-            rows.extend(rows_of(answer.body)?.into_iter().filter(|it| topic.has(it) && is_new(it)));
-            topic_index = Some(TopicIndex { index: answer.index, is_filtered: answer.is_filtered });
+            rows.extend(
+                rows_of(answer.body)?
+                    .into_iter()
+                    .filter(|it| topic.has(it) && is_new(it)),
+            );
+            topic_index = Some(TopicIndex {
+                index: answer.index,
+                is_filtered: answer.is_filtered,
+            });
         }
         let topic_index = topic_index.filter(|_| self.query.is_for_view);
-        Some((batch.end.index, Batch { snapshot: Some((cause, rows)), topic_index, ..batch }))
+        Some((
+            batch.end.index,
+            Batch {
+                snapshot: Some((cause, rows)),
+                topic_index,
+                ..batch
+            },
+        ))
     }
 
     fn changes(&self, after: Position, batch: Batch) -> (Index, Batch) {
-        let (FeedQuery { topics, is_for_view, .. }, journal) = (self.query, self.view.journal());
+        let (
+            FeedQuery {
+                topics,
+                is_for_view,
+                ..
+            },
+            journal,
+        ) = (self.query, self.view.journal());
         let since = after.whole_index();
         let is_quiet = |topic: &FeedTopic| {
-            self.view.indexes(&topic.query()).is_some_and(|indexes| indexes.answer <= since)
+            self.view
+                .indexes(&topic.query())
+                .is_some_and(|indexes| indexes.answer <= since)
         };
         // Reaping may raise the index of a prefix to one that the reader has already passed.
         let is_reaped = *is_for_view && journal.reaped > since;
@@ -120,23 +190,42 @@ impl Reading<'_> {
         }
         let (filter, mut has_changed) = (RowFilter::new(self.rights), false);
         let mut shown = |row: &Option<Row>| {
-            let row = row.as_ref().filter(|row| topics.iter().any(|topic| topic.has(row)))?;
+            let row = row
+                .as_ref()
+                .filter(|row| topics.iter().any(|topic| topic.has(row)))?;
             has_changed = true;
             row.is_shown(&filter).then(|| row.clone())
         };
         let changes = journal.after(after, topics).filter_map(|change| {
             let (before, after) = (shown(&change.before), shown(&change.after));
             let before = before.filter(|_| !is_for_view || after.is_none());
-            (before.is_some() || after.is_some()).then_some(Change { before, after, ..*change })
+            (before.is_some() || after.is_some()).then_some(Change {
+                before,
+                after,
+                ..*change
+            })
         });
         let mut changes = Vec::from_iter(changes.filter_map(|it| self.without_old_value(it)));
         changes.reverse();
         let topic = topics.first().filter(|_| *is_for_view);
         let topic = topic.filter(|topic| has_changed || self.moves_alone(topic, since));
         let topic_index = topic.map(|topic| self.index(topic));
-        let indexes = [changes.last().map(|it| it.index), topic_index.map(|it| it.index)];
-        let index = indexes.into_iter().flatten().fold(journal.turned, Index::max);
-        (index, Batch { changes, topic_index, ..batch })
+        let indexes = [
+            changes.last().map(|it| it.index),
+            topic_index.map(|it| it.index),
+        ];
+        let index = indexes
+            .into_iter()
+            .flatten()
+            .fold(journal.turned, Index::max);
+        (
+            index,
+            Batch {
+                changes,
+                topic_index,
+                ..batch
+            },
+        )
     }
 
     /// A key without history shows only its present value. A change that is outdated already is
@@ -146,7 +235,10 @@ impl Reading<'_> {
         if let Some(Row::Key(row)) = &change.after
             && history.is_off(row.key())
         {
-            self.view.kv().get(&row.key_owned()).filter(|now| now.value() == row.value())?;
+            self.view
+                .kv()
+                .get(&row.key_owned())
+                .filter(|now| now.value() == row.value())?;
         }
         if let Some(Row::Key(row)) = &mut change.before
             && history.is_off(row.key())
@@ -173,12 +265,16 @@ impl Reading<'_> {
     fn index(&self, topic: &FeedTopic) -> TopicIndex {
         let query = topic.query();
         match self.view.indexes(&query) {
-            Some(indexes) if *self.rights == Rights::All || !self.query.is_for_view => {
-                TopicIndex { index: indexes.answer, is_filtered: false }
-            }
+            Some(indexes) if *self.rights == Rights::All || !self.query.is_for_view => TopicIndex {
+                index: indexes.answer,
+                is_filtered: false,
+            },
             _ => {
                 let answer = self.view.answer(&query, self.rights);
-                TopicIndex { index: answer.index, is_filtered: answer.is_filtered }
+                TopicIndex {
+                    index: answer.index,
+                    is_filtered: answer.is_filtered,
+                }
             }
         }
     }

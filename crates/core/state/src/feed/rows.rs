@@ -38,7 +38,13 @@ impl TopicRows {
     /// The rows of the answer to a query of this topic.
     pub fn answer(&self, query: &Query) -> Option<Body> {
         let rows = || self.rows.values();
-        let keys = rows().filter_map(|row| if let Row::Key(row) = row { Some(row) } else { None });
+        let keys = rows().filter_map(|row| {
+            if let Row::Key(row) = row {
+                Some(row)
+            } else {
+                None
+            }
+        });
         match query {
             Query::Kv(KvQuery::Keys { prefix, separator }) => {
                 Some(Body::Kv(KvBody::Keys(kv::names(keys, prefix, separator))))

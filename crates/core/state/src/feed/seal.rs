@@ -26,7 +26,12 @@ impl Seal {
     pub fn of(view: &View, service: &ServiceName, at_ms: u64) -> Option<Seal> {
         let answer = view.answer(&FeedTopic::Service(service.clone()).query(), &Rights::All);
         let digest = digest(&rows_of(answer.body)?);
-        Some(Seal { service: service.folded(), index: answer.index, at_ms, digest })
+        Some(Seal {
+            service: service.folded(),
+            index: answer.index,
+            at_ms,
+            digest,
+        })
     }
 
     /// True if these are all instances of the service, and no others.

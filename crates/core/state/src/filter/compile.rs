@@ -17,7 +17,11 @@ pub(super) enum Program {
     Or(Vec<Program>),
     And(Vec<Program>),
     Not(Box<Program>),
-    Test { steps: Vec<Step>, check: Check, negated: bool },
+    Test {
+        steps: Vec<Step>,
+        check: Check,
+        negated: bool,
+    },
 }
 
 impl Program {
@@ -25,11 +29,19 @@ impl Program {
     pub fn possible_values(&self, path: &[&str]) -> Option<Vec<String>> {
         let of_part = |part: &Program| part.possible_values(path);
         match self {
-            Program::Or(parts) => {
-                Some(parts.iter().map(of_part).collect::<Option<Vec<_>>>()?.concat())
-            }
+            Program::Or(parts) => Some(
+                parts
+                    .iter()
+                    .map(of_part)
+                    .collect::<Option<Vec<_>>>()?
+                    .concat(),
+            ),
             Program::And(parts) => parts.iter().find_map(of_part),
-            Program::Test { steps, check: Check::EqualText(value), negated: false } => {
+            Program::Test {
+                steps,
+                check: Check::EqualText(value),
+                negated: false,
+            } => {
                 let is_field = |(step, name)| matches!(step, &Step::Field(own) if &own == name);
                 let is_of_path = steps.len() == path.len() && steps.iter().zip(path).all(is_field);
                 is_of_path.then(|| vec![value.clone()])
@@ -111,14 +123,21 @@ impl Compiler {
             (Operator::Matches, Type::Text) => Check::Matches(self.regex(&test.value)?),
             _ => return Err(misfit(test)),
         };
-        Ok(Program::Test { steps, check, negated: test.negated })
+        Ok(Program::Test {
+            steps,
+            check,
+            negated: test.negated,
+        })
     }
 
     fn regex(&mut self, text: &str) -> Result<Pattern, FilterError> {
         self.regexes += 1;
         if self.regexes > FILTER_REGEXES_MAX {
             let what = "regular expressions";
-            return Err(FilterError::Limit { what, limit: FILTER_REGEXES_MAX });
+            return Err(FilterError::Limit {
+                what,
+                limit: FILTER_REGEXES_MAX,
+            });
         }
         Pattern::new(text)
     }
@@ -148,7 +167,9 @@ fn resolve(
             }
             other => other,
         };
-        let Type::Object(object) = object else { return Err(unknown()) };
+        let Type::Object(object) = object else {
+            return Err(unknown());
+        };
         let (name, field) = model.field(object, name).ok_or_else(unknown)?;
         match at {
             0 => steps.extend((model.path)(name).into_iter().map(Step::Field)),
@@ -171,7 +192,9 @@ fn misfit(test: &Test) -> FilterError {
         (Operator::Matches, true) => "Not Matches",
     };
     let selector = test.selector.join(".");
-    FilterError::Invalid(format!("Invalid match operator {operator:?} for selector {selector:?}"))
+    FilterError::Invalid(format!(
+        "Invalid match operator {operator:?} for selector {selector:?}"
+    ))
 }
 
 /// Why a string is not a number or boolean: the name of Go's function, and its error.
@@ -203,19 +226,27 @@ fn go_int(text: &str) -> Result<i128, CoercionError> {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     let size = i128::from(magnitude(digits).map_err(|why| ("ParseInt", why))?);
     let signed = if text.starts_with('-') { -size } else { size };
-    i64::try_from(signed).map(i128::from).map_err(|_| ("ParseInt", ParseError::Range))
+    i64::try_from(signed)
+        .map(i128::from)
+        .map_err(|_| ("ParseInt", ParseError::Range))
 }
 
 fn go_uint(text: &str, max: i128) -> Result<i128, CoercionError> {
     let size = magnitude(text).map_err(|why| ("ParseUint", why))?.into();
-    if size > max { Err(("ParseUint", ParseError::Range)) } else { Ok(size) }
+    if size > max {
+        Err(("ParseUint", ParseError::Range))
+    } else {
+        Ok(size)
+    }
 }
 
 /// Digits with an optional base, `_` allowed between digits if a base is given.
 fn magnitude(text: &str) -> Result<u64, ParseError> {
     let lower = text.to_ascii_lowercase();
     let bases = [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8)];
-    let based = bases.iter().find(|(prefix, _)| lower.len() > 1 && lower.starts_with(prefix));
+    let based = bases
+        .iter()
+        .find(|(prefix, _)| lower.len() > 1 && lower.starts_with(prefix));
     let (digits, base) = match based {
         Some((prefix, base)) => (lower.get(prefix.len()..).unwrap_or_default(), *base),
         None => (lower.as_str(), 10),
@@ -264,8 +295,17 @@ mod tests {
             assert_eq!(go_int(text).map_err(|(_, why)| why), expected, "{text}");
         }
         assert_eq!(go_uint("65535", u16::MAX.into()), Ok(65_535));
-        assert_eq!(go_uint("65536", u16::MAX.into()), Err(("ParseUint", ParseError::Range)));
-        assert_eq!(go_uint("-1", u16::MAX.into()), Err(("ParseUint", ParseError::Syntax)));
-        assert_eq!(go_uint("18446744073709551615", u64::MAX.into()), Ok(u64::MAX.into()));
+        assert_eq!(
+            go_uint("65536", u16::MAX.into()),
+            Err(("ParseUint", ParseError::Range))
+        );
+        assert_eq!(
+            go_uint("-1", u16::MAX.into()),
+            Err(("ParseUint", ParseError::Syntax))
+        );
+        assert_eq!(
+            go_uint("18446744073709551615", u64::MAX.into()),
+            Ok(u64::MAX.into())
+        );
     }
 }

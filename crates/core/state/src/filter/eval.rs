@@ -24,10 +24,17 @@ pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
         Program::Or(parts) => parts.iter().any(|part| matches(part, row, budget)),
         Program::And(parts) => parts.iter().all(|part| matches(part, row, budget)),
         Program::Not(inner) => !matches(inner, row, budget),
-        Program::Test { steps, check, negated } => {
-            ValueTest { steps, test: Test::Check(check), negated: *negated, budget }
-                .at(row(steps.len()))
+        Program::Test {
+            steps,
+            check,
+            negated,
+        } => ValueTest {
+            steps,
+            test: Test::Check(check),
+            negated: *negated,
+            budget,
         }
+        .at(row(steps.len())),
     }
 }
 
@@ -72,7 +79,11 @@ impl<'a> ValueTest<'a> {
     /// Takes steps out of the budget; an error if it is exceeded.
     fn spend(&self, steps: usize) -> Result<(), EarlyAnswer> {
         let steps = u64::try_from(steps).unwrap_or(u64::MAX);
-        if self.budget.spend(steps) { Ok(()) } else { Err(EarlyAnswer(false)) }
+        if self.budget.spend(steps) {
+            Ok(())
+        } else {
+            Err(EarlyAnswer(false))
+        }
     }
 
     fn holds(self, holds: bool) -> Result<bool, EarlyAnswer> {
@@ -91,7 +102,11 @@ impl<'a> ValueTest<'a> {
 
     /// The answer of a field that is left out: that of the empty value of its type.
     fn of_empty(self) -> bool {
-        match self.steps.iter().find(|step| !matches!(step, Step::Field(_))) {
+        match self
+            .steps
+            .iter()
+            .find(|step| !matches!(step, Step::Field(_)))
+        {
             Some(Step::Each) => false,
             Some(_) => self.of_nothing(),
             None => {
@@ -112,16 +127,25 @@ impl<'a> ValueTest<'a> {
     }
 
     fn in_json(self, json: &Json) -> bool {
-        let Some((step, rest)) = self.steps.split_first() else { return self.at(json) };
-        let next = ValueTest { steps: rest, ..self };
+        let Some((step, rest)) = self.steps.split_first() else {
+            return self.at(json);
+        };
+        let next = ValueTest {
+            steps: rest,
+            ..self
+        };
         match step {
-            Step::Field(name) => {
-                json.get(name).map_or_else(|| self.of_empty(), |json| next.in_json(json))
-            }
-            Step::Key(key) => {
-                json.get(key).map_or_else(|| self.of_nothing(), |json| next.in_json(json))
-            }
-            Step::Each => json.as_array().into_iter().flatten().any(|json| next.in_json(json)),
+            Step::Field(name) => json
+                .get(name)
+                .map_or_else(|| self.of_empty(), |json| next.in_json(json)),
+            Step::Key(key) => json
+                .get(key)
+                .map_or_else(|| self.of_nothing(), |json| next.in_json(json)),
+            Step::Each => json
+                .as_array()
+                .into_iter()
+                .flatten()
+                .any(|json| next.in_json(json)),
         }
     }
 
@@ -131,7 +155,10 @@ impl<'a> ValueTest<'a> {
 
     fn inside(self, elements: Option<usize>) -> Result<Inside<'a>, EarlyAnswer> {
         self.spend(1 + elements.unwrap_or_default())?;
-        Ok(Inside { test: self, is_wanted: false })
+        Ok(Inside {
+            test: self,
+            is_wanted: false,
+        })
     }
 }
 
@@ -182,7 +209,11 @@ impl<'a> Serializer for ValueTest<'a> {
             Test::Check(_) => self.holds(false),
             Test::Json(check) => {
                 let json = serde_json::from_slice(text.as_bytes()).unwrap_or(Json::Null);
-                Ok(ValueTest { test: Test::Check(check), ..self }.in_json(&json))
+                Ok(ValueTest {
+                    test: Test::Check(check),
+                    ..self
+                }
+                .in_json(&json))
             }
         }
     }
@@ -274,7 +305,13 @@ impl<'a> Inside<'a> {
     }
 
     fn is<T: Serialize + ?Sized>(&self, wanted: &'a str, text: &T) -> bool {
-        ValueTest { steps: &[], test: Test::Is(wanted), negated: false, ..self.test }.at(text)
+        ValueTest {
+            steps: &[],
+            test: Test::Is(wanted),
+            negated: false,
+            ..self.test
+        }
+        .at(text)
     }
 }
 
@@ -332,9 +369,13 @@ impl ser::SerializeStruct for Inside<'_> {
             ([Step::Field(wanted), rest @ ..], _) if *wanted == name => {
                 Err(EarlyAnswer(self.test.after(rest, value)))
             }
-            (_, Test::Check(check)) if name == OTHER_FIELDS => {
-                Err(EarlyAnswer(ValueTest { test: Test::Json(check), ..self.test }.at(value)))
-            }
+            (_, Test::Check(check)) if name == OTHER_FIELDS => Err(EarlyAnswer(
+                ValueTest {
+                    test: Test::Json(check),
+                    ..self.test
+                }
+                .at(value),
+            )),
             _ => Ok(()),
         }
     }

@@ -41,7 +41,12 @@ impl<'a> Groups<'a> {
         } else if let Ok(parsed) = ast::parse::Parser::new().parse(&source) {
             let Ok(()) = ast::visit(&parsed, Openings(&mut openings));
         }
-        Ok(Groups { source, text, openings, batches })
+        Ok(Groups {
+            source,
+            text,
+            openings,
+            batches,
+        })
     }
 
     /// The whole match for 0. Empty if there is no such group, or it has not matched.
@@ -57,7 +62,10 @@ impl<'a> Groups<'a> {
             let regex = regex.map_err(|why| refused(&self.source, &why))?;
             self.batches.insert(batch, captures(&regex, self.text));
         }
-        let found = self.batches.get(&batch).and_then(|groups| groups.get(number - skipped));
+        let found = self
+            .batches
+            .get(&batch)
+            .and_then(|groups| groups.get(number - skipped));
         Ok(found.copied().unwrap_or_default())
     }
 
@@ -66,7 +74,10 @@ impl<'a> Groups<'a> {
         let (mut source, mut copied) = (String::new(), 0);
         for (position, opening) in self.openings.iter().enumerate() {
             if position / BATCH_GROUPS != batch {
-                source.extend([self.source.get(copied..opening.start).unwrap_or_default(), "(?:"]);
+                source.extend([
+                    self.source.get(copied..opening.start).unwrap_or_default(),
+                    "(?:",
+                ]);
                 copied = opening.end;
             }
         }
@@ -85,7 +96,9 @@ impl ast::Visitor for Openings<'_> {
     }
 
     fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
-        let Ast::Group(group) = node else { return Ok(()) };
+        let Ast::Group(group) = node else {
+            return Ok(());
+        };
         let start = group.span.start.offset;
         match &group.kind {
             GroupKind::CaptureIndex(_) => self.0.push(start..start + 1),
@@ -105,8 +118,13 @@ fn compile(source: &str, bytes_max: usize) -> Result<Regex, regex::Error> {
 }
 
 fn captures<'a>(regex: &Regex, text: &'a str) -> Vec<&'a str> {
-    let Some(found) = regex.captures(text) else { return Vec::new() };
-    found.iter().map(|group| group.map_or("", |group| group.as_str())).collect()
+    let Some(found) = regex.captures(text) else {
+        return Vec::new();
+    };
+    found
+        .iter()
+        .map(|group| group.map_or("", |group| group.as_str()))
+        .collect()
 }
 
 #[cfg(test)]
@@ -119,7 +137,10 @@ mod tests {
             let part = |number| format!(r"(?P<n{number}>[(a-z](?:-)(\d+))?");
             let expression = String::from_iter((0..count).map(part));
             let text = String::from_iter((0..80).map(|number| format!("x-{number}")));
-            let expected = captures(&Regex::new(&source_of(&expression).unwrap()).unwrap(), &text);
+            let expected = captures(
+                &Regex::new(&source_of(&expression).unwrap()).unwrap(),
+                &text,
+            );
             let mut groups = Groups::new(&expression, &text).unwrap();
             for number in (0..300).chain([usize::MAX]) {
                 let wanted = expected.get(number).copied().unwrap_or_default();

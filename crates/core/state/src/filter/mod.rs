@@ -53,7 +53,11 @@ impl Filter {
     /// With Consul's text, without the words that an endpoint puts before it.
     pub fn new(text: &str, model: &'static Model) -> Result<Filter, FilterError> {
         let program = Mutex::new(Some(program(text, model)?));
-        Ok(Filter(Arc::new(Inner { text: text.to_owned(), model, program })))
+        Ok(Filter(Arc::new(Inner {
+            text: text.to_owned(),
+            model,
+            program,
+        })))
     }
 
     /// The fields that it compares, each as its path. `key in map` counts as `map.key`, for the
@@ -146,7 +150,15 @@ compare_by_key!(Filter, |filter| filter.key());
 
 impl fmt::Debug for Filter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let unloaded = if self.0.program().is_none() { ", unloaded" } else { "" };
-        write!(f, "Filter({}: {:?}{unloaded})", self.0.model.name, self.0.text)
+        let unloaded = if self.0.program().is_none() {
+            ", unloaded"
+        } else {
+            ""
+        };
+        write!(
+            f,
+            "Filter({}: {:?}{unloaded})",
+            self.0.model.name, self.0.text
+        )
     }
 }

@@ -50,8 +50,15 @@ pub static NODE_INFO: Model = Model::new::<internal::NodeInfo>("node info", |nam
 pub static MEMBER: Model = Model::new::<Member>("member", itself);
 
 /// All models.
-pub(super) static MODELS: [&Model; 7] =
-    [&NODE, &NODE_SERVICE, &CHECK, &INSTANCE, &SERVICE_NODE, &NODE_INFO, &MEMBER];
+pub(super) static MODELS: [&Model; 7] = [
+    &NODE,
+    &NODE_SERVICE,
+    &CHECK,
+    &INSTANCE,
+    &SERVICE_NODE,
+    &NODE_INFO,
+    &MEMBER,
+];
 
 fn itself(name: &'static str) -> Vec<&'static str> {
     vec![name]
@@ -79,15 +86,21 @@ impl Model {
         name: &'static str,
         path: fn(&'static str) -> Vec<&'static str>,
     ) -> Model {
-        Model { name, schema: LazyLock::new(Schema::of::<T>), path }
+        Model {
+            name,
+            schema: LazyLock::new(Schema::of::<T>),
+            path,
+        }
     }
 
     /// The field of an object of the model, if it can be selected.
     pub fn field(&self, object: &str, name: &str) -> Option<(&'static str, &Field)> {
         let mut fields = self.schema.fields(object).iter();
         let field = fields.find(|field| field.names.first() == Some(&name))?;
-        let field_name =
-            field.names.first().filter(|field_name| !NOT_SELECTED.contains(field_name))?;
+        let field_name = field
+            .names
+            .first()
+            .filter(|field_name| !NOT_SELECTED.contains(field_name))?;
         Some((field_name, field))
     }
 }

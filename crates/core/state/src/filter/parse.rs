@@ -37,9 +37,17 @@ pub(super) enum Operator {
 
 pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
     if text.len() > FILTER_BYTES_MAX {
-        return Err(FilterError::Limit { what: "bytes", limit: FILTER_BYTES_MAX });
+        return Err(FilterError::Limit {
+            what: "bytes",
+            limit: FILTER_BYTES_MAX,
+        });
     }
-    let mut parser = Parser { scan: Scanner::new(text), depth: 0, tests: 0, over: None };
+    let mut parser = Parser {
+        scan: Scanner::new(text),
+        depth: 0,
+        tests: 0,
+        over: None,
+    };
     parser.scan.blanks();
     let found = parser.or();
     parser.scan.blanks();
@@ -82,7 +90,11 @@ impl Parser<'_> {
                 Some(next) => list.push(next),
                 None => {
                     self.scan.back(at);
-                    return if list.len() == 1 { list.pop() } else { Some(of(list)) };
+                    return if list.len() == 1 {
+                        list.pop()
+                    } else {
+                        Some(of(list))
+                    };
                 }
             }
         }
@@ -93,7 +105,10 @@ impl Parser<'_> {
             return None;
         }
         if self.depth == FILTER_DEPTH_MAX {
-            self.over = Some(FilterError::Limit { what: "levels", limit: FILTER_DEPTH_MAX });
+            self.over = Some(FilterError::Limit {
+                what: "levels",
+                limit: FILTER_DEPTH_MAX,
+            });
             return None;
         }
         self.depth += 1;
@@ -139,7 +154,10 @@ impl Parser<'_> {
         if found.is_some() {
             self.tests += 1;
             if self.tests > FILTER_TESTS_MAX && self.over.is_none() {
-                self.over = Some(FilterError::Limit { what: "tests", limit: FILTER_TESTS_MAX });
+                self.over = Some(FilterError::Limit {
+                    what: "tests",
+                    limit: FILTER_TESTS_MAX,
+                });
             }
         }
         found
@@ -161,7 +179,12 @@ impl Parser<'_> {
                 None
             };
             if let Some(value) = value {
-                return Some(Test { selector, operator: *operator, negated: *negated, value });
+                return Some(Test {
+                    selector,
+                    operator: *operator,
+                    negated: *negated,
+                    value,
+                });
             }
         }
         None
@@ -179,7 +202,12 @@ impl Parser<'_> {
                     self.scan.complain(at, "match", "Invalid selector");
                     return None;
                 };
-                return Some(Test { selector, operator: Operator::In, negated, value });
+                return Some(Test {
+                    selector,
+                    operator: Operator::In,
+                    negated,
+                    value,
+                });
             }
         }
         None
@@ -187,7 +215,9 @@ impl Parser<'_> {
 
     /// Words with blanks before each; a sign needs none.
     fn words(&mut self, words: &[&'static str], is_sign: bool) -> bool {
-        words.iter().all(|word| (self.scan.blanks() || is_sign) && self.scan.word(word))
+        words
+            .iter()
+            .all(|word| (self.scan.blanks() || is_sign) && self.scan.word(word))
     }
 
     /// The steps of a selector: identifiers after dots, or texts in brackets.
@@ -279,11 +309,14 @@ impl Parser<'_> {
 
     fn text(&mut self) -> Option<String> {
         let start = self.scan.at();
-        let quote = ["`", "\""].into_iter().find(|quote| self.scan.word(quote))?;
+        let quote = ["`", "\""]
+            .into_iter()
+            .find(|quote| self.scan.word(quote))?;
         let at = self.scan.at();
         if !self.scan.until(quote) {
             let end = self.scan.at();
-            self.scan.complain(end, "string", "Unterminated string literal");
+            self.scan
+                .complain(end, "string", "Unterminated string literal");
             return None;
         }
         let inside = self.scan.since(at);
@@ -340,7 +373,9 @@ fn escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
     };
     let mut value = if radix == 8 { kind.to_digit(8)? } else { 0 };
     for _ in usize::from(radix == 8)..length {
-        value = value.checked_mul(radix)?.checked_add(rest.next()?.to_digit(radix)?)?;
+        value = value
+            .checked_mul(radix)?
+            .checked_add(rest.next()?.to_digit(radix)?)?;
     }
     if matches!(kind, 'u' | 'U') {
         let symbol = char::from_u32(value)?;
@@ -351,11 +386,22 @@ fn escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-const LETTER: Class = Class { holds: |c| c.is_ascii_alphabetic(), shown: "[a-zA-Z]" };
-const LETTER_OR_DIGIT: Class =
-    Class { holds: |c| c.is_ascii_alphanumeric() || c == '_', shown: "[a-zA-Z0-9_]" };
-const DIGIT_FIRST: Class = Class { holds: |c| matches!(c, '1'..='9'), shown: "[1-9]" };
-const DIGIT: Class = Class { holds: |c| c.is_ascii_digit(), shown: "[0-9]" };
+const LETTER: Class = Class {
+    holds: |c| c.is_ascii_alphabetic(),
+    shown: "[a-zA-Z]",
+};
+const LETTER_OR_DIGIT: Class = Class {
+    holds: |c| c.is_ascii_alphanumeric() || c == '_',
+    shown: "[a-zA-Z0-9_]",
+};
+const DIGIT_FIRST: Class = Class {
+    holds: |c| matches!(c, '1'..='9'),
+    shown: "[1-9]",
+};
+const DIGIT: Class = Class {
+    holds: |c| c.is_ascii_digit(),
+    shown: "[0-9]",
+};
 
 /// The operators behind a selector, in the order in which they are tried, and whether they negate.
 const OPERATORS: &[(&[&str], Operator, bool)] = &[

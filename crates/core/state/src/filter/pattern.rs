@@ -28,7 +28,10 @@ pub struct Budget {
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget { steps_left: Cell::new(FILTER_STEPS_MAX), is_exceeded: Cell::new(false) }
+        Budget {
+            steps_left: Cell::new(FILTER_STEPS_MAX),
+            is_exceeded: Cell::new(false),
+        }
     }
 }
 
@@ -73,7 +76,10 @@ impl Pattern {
             .nest_limit(depth_max())
             .build()
             .map_err(|error| refused(text, &error))?;
-        let parsed = ParserBuilder::new().nest_limit(depth_max()).build().parse(&source);
+        let parsed = ParserBuilder::new()
+            .nest_limit(depth_max())
+            .build()
+            .parse(&source);
         let elements = parsed.map_or(u64::MAX, |parsed| elements(&parsed, |_| 1));
         Ok(Pattern { regex, elements })
     }
@@ -97,7 +103,9 @@ impl Pattern {
             Class::Unicode(class) => class.ranges().len() as u64,
             Class::Bytes(_) => 1,
         };
-        let parsed = source_of(text).ok().and_then(|source| regex_syntax::parse(&source).ok());
+        let parsed = source_of(text)
+            .ok()
+            .and_then(|source| regex_syntax::parse(&source).ok());
         let states = parsed.map_or(0, |parsed| elements(&parsed, states_of_class));
         let bytes = usize::try_from(states.saturating_mul(STATE_BYTES)).unwrap_or(usize::MAX);
         FIXED_BYTES + bytes.min(3 * FILTER_REGEX_BYTES_MAX)
@@ -105,7 +113,9 @@ impl Pattern {
 
     /// True if it matches some part of a string. False if that exceeds the budget.
     pub fn is_match(&self, text: &str, budget: &Budget) -> bool {
-        let bytes = u64::try_from(text.len()).unwrap_or(u64::MAX).saturating_add(1);
+        let bytes = u64::try_from(text.len())
+            .unwrap_or(u64::MAX)
+            .saturating_add(1);
         budget.spend(self.elements.saturating_mul(bytes)) && self.regex.is_match(text)
     }
 }
@@ -119,14 +129,19 @@ pub(super) fn source_of(text: &str) -> Result<String, FilterError> {
     let (mut classes, mut bytes) = (0, text.bytes());
     while let Some(byte) = bytes.next() {
         let is_class = match byte {
-            b'\\' => bytes.next().is_some_and(|letter| b"pPdDsSwW".contains(&letter)),
+            b'\\' => bytes
+                .next()
+                .is_some_and(|letter| b"pPdDsSwW".contains(&letter)),
             byte => byte == b'[',
         };
         classes += usize::from(is_class);
     }
     if classes > CLASSES_MAX {
         let what = "character classes in a regular expression";
-        return Err(FilterError::Limit { what, limit: CLASSES_MAX });
+        return Err(FilterError::Limit {
+            what,
+            limit: CLASSES_MAX,
+        });
     }
     Ok(with_ascii_classes(text))
 }
@@ -136,7 +151,11 @@ pub(super) fn source_of(text: &str) -> Result<String, FilterError> {
 fn with_ascii_classes(text: &str) -> String {
     let (mut source, mut characters) = (String::new(), text.chars());
     while let Some(character) = characters.next() {
-        let escaped = if character == '\\' { characters.next() } else { None };
+        let escaped = if character == '\\' {
+            characters.next()
+        } else {
+            None
+        };
         let class = match escaped {
             Some('d' | 'D') => "0-9",
             Some('s' | 'S') => r"\t\n\f\r\x20",
@@ -148,7 +167,11 @@ fn with_ascii_classes(text: &str) -> String {
             }
         };
         source.extend([
-            if escaped.is_some_and(char::is_uppercase) { "[^" } else { "[" },
+            if escaped.is_some_and(char::is_uppercase) {
+                "[^"
+            } else {
+                "["
+            },
             class,
             "]",
         ]);
@@ -160,7 +183,10 @@ fn with_ascii_classes(text: &str) -> String {
 pub(super) fn refused(text: &str, error: &regex::Error) -> FilterError {
     if let regex::Error::CompiledTooBig(limit) = error {
         let what = "bytes in a compiled regular expression";
-        return FilterError::Limit { what, limit: *limit };
+        return FilterError::Limit {
+            what,
+            limit: *limit,
+        };
     }
     // The last line has the mistake; the lines before it show its place.
     let shown = error.to_string();
@@ -170,7 +196,10 @@ pub(super) fn refused(text: &str, error: &regex::Error) -> FilterError {
         "unopened group" => format!("unexpected ): `{text}`"),
         other => other.to_owned(),
     };
-    FilterError::Regex { expression: text.to_owned(), why: format!("error parsing regexp: {last}") }
+    FilterError::Regex {
+        expression: text.to_owned(),
+        why: format!("error parsing regexp: {last}"),
+    }
 }
 
 fn elements(parsed: &Hir, of_class: fn(&Class) -> u64) -> u64 {
@@ -181,7 +210,11 @@ fn elements(parsed: &Hir, of_class: fn(&Class) -> u64) -> u64 {
         HirKind::Literal(literal) => u64::try_from(literal.0.len()).unwrap_or(u64::MAX),
         HirKind::Capture(capture) => elements(&capture.sub),
         HirKind::Repetition(repeated) => {
-            let times = repeated.max.unwrap_or(repeated.min).max(repeated.min).max(1);
+            let times = repeated
+                .max
+                .unwrap_or(repeated.min)
+                .max(repeated.min)
+                .max(1);
             elements(&repeated.sub).saturating_mul(times.into())
         }
         HirKind::Concat(parts) | HirKind::Alternation(parts) => {
@@ -214,7 +247,10 @@ mod tests {
     #[test]
     fn an_expression_that_needs_much_memory_is_refused_or_estimated_as_large() {
         for text in [r"\pL{100}".to_owned(), r"\pL".repeat(100_000)] {
-            assert!(matches!(Pattern::whole(&text), Err(FilterError::Limit { .. })));
+            assert!(matches!(
+                Pattern::whole(&text),
+                Err(FilterError::Limit { .. })
+            ));
         }
         assert!(Pattern::estimate_bytes("/users/[0-9]+") < 16 << 10);
         assert!((64 << 10..192 << 10).contains(&Pattern::estimate_bytes(r"/r1/\pL+/\pL+")));
@@ -225,7 +261,11 @@ mod tests {
         let groups = Vec::from_iter((0..700).map(|number| format!("(/p{number})")));
         let paths = Vec::from_iter((0..900).map(|number| format!("/api/v1/customers/{number}")));
         for (parts, text) in [(groups, "/p699"), (paths, "/api/v1/customers/899")] {
-            assert!(Pattern::whole(&parts.join("|")).unwrap().is_match(text, &Budget::default()));
+            assert!(
+                Pattern::whole(&parts.join("|"))
+                    .unwrap()
+                    .is_match(text, &Budget::default())
+            );
         }
     }
 
@@ -259,7 +299,9 @@ mod tests {
     fn an_expression_is_not_run_once_the_budget_is_exceeded() {
         let pattern = Pattern::new("^x{1000}").unwrap();
         let (budget, text) = (Budget::default(), "x".repeat(1 << 10));
-        let matched = (0..100).filter(|_| pattern.is_match(&text, &budget)).count();
+        let matched = (0..100)
+            .filter(|_| pattern.is_match(&text, &budget))
+            .count();
         assert!(budget.is_exceeded());
         let each = pattern.elements * ((1 << 10) + 1);
         assert_eq!(u64::try_from(matched), Ok(FILTER_STEPS_MAX / each));

@@ -31,12 +31,20 @@ pub(super) struct Class {
     pub shown: &'static str,
 }
 
-const BLANK: Class =
-    Class { holds: |c| matches!(c, ' ' | '\t' | '\r' | '\n'), shown: "[ \\t\\r\\n]" };
+const BLANK: Class = Class {
+    holds: |c| matches!(c, ' ' | '\t' | '\r' | '\n'),
+    shown: "[ \\t\\r\\n]",
+};
 
 impl<'a> Scanner<'a> {
     pub fn new(text: &'a str) -> Scanner<'a> {
-        Scanner { text, at: 0, farthest: 0, wanted: Vec::new(), complaints: Vec::new() }
+        Scanner {
+            text,
+            at: 0,
+            farthest: 0,
+            wanted: Vec::new(),
+            complaints: Vec::new(),
+        }
     }
 
     /// The current position.
@@ -148,7 +156,11 @@ impl<'a> Scanner<'a> {
             }
         }
         shown.order();
-        shown.extend(self.wanted.contains(&ExpectedPart::End).then(|| "EOF".to_owned()));
+        shown.extend(
+            self.wanted
+                .contains(&ExpectedPart::End)
+                .then(|| "EOF".to_owned()),
+        );
         let list = match shown.split_last() {
             Some((last, before)) if !before.is_empty() => {
                 format!("{} or {last}", before.join(", "))

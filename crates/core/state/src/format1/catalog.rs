@@ -45,12 +45,20 @@ pub(super) struct Service {
 
 impl Service {
     pub fn upgrade(self) -> Result<today::ServiceRow, CodecError> {
-        let port = |(name, port, default)| ServicePort { name, port, default };
+        let port = |(name, port, default)| ServicePort {
+            name,
+            port,
+            default,
+        };
         let others = NodeService {
-            ports: self.ports.map(|ports| ports.into_iter().map(port).collect()),
+            ports: self
+                .ports
+                .map(|ports| ports.into_iter().map(port).collect()),
             socket_path: self.socket_path,
             enable_tag_override: self.enable_tag_override,
-            locality: self.locality.map(|(region, zone)| Locality { region, zone }),
+            locality: self
+                .locality
+                .map(|(region, zone)| Locality { region, zone }),
             proxy: read_proxy(&self.proxy)?,
             connect: read(&self.connect)?,
             ..NodeService::default()
@@ -137,7 +145,10 @@ fn read<T: Default + DeserializeOwned>(text: &str) -> Result<T, CodecError> {
 fn read_proxy<T: Default + DeserializeOwned>(text: &str) -> Result<T, CodecError> {
     read(text).or_else(|_| {
         let mut proxy: Value = read(text)?;
-        if let Some(extensions) = proxy.get_mut("EnvoyExtensions").and_then(Value::as_array_mut) {
+        if let Some(extensions) = proxy
+            .get_mut("EnvoyExtensions")
+            .and_then(Value::as_array_mut)
+        {
             extensions.retain(Value::is_object);
         }
         read(&proxy.to_string())

@@ -116,7 +116,10 @@ impl Catalog {
             Catalog::Register(register) => Item::Register(register).upgrade(),
             Catalog::Deregister(deregister) => Item::Deregister(deregister).upgrade(),
             Catalog::Batch(items) => {
-                let items = items.into_iter().map(Item::upgrade).collect::<Result<_, _>>()?;
+                let items = items
+                    .into_iter()
+                    .map(Item::upgrade)
+                    .collect::<Result<_, _>>()?;
                 Ok(CatalogCommand::Batch(items))
             }
         }
@@ -127,19 +130,35 @@ impl Item {
     fn upgrade(self) -> Result<CatalogCommand, CodecError> {
         Ok(match self {
             Item::Register(register) => {
-                let Register { node, skip_node_update, service, checks } = *register;
+                let Register {
+                    node,
+                    skip_node_update,
+                    service,
+                    checks,
+                } = *register;
                 CatalogCommand::Register(Box::new(today::Register {
                     node,
                     skip_node_update,
                     service: service.map(Service::upgrade).transpose()?,
-                    checks: checks.into_iter().map(Check::upgrade).collect::<Result<_, _>>()?,
+                    checks: checks
+                        .into_iter()
+                        .map(Check::upgrade)
+                        .collect::<Result<_, _>>()?,
                 }))
             }
-            Item::Deregister(Deregister { node, service_id, check_id }) => {
+            Item::Deregister(Deregister {
+                node,
+                service_id,
+                check_id,
+            }) => {
                 // Of a check and its service, this format removed the check.
                 let has_check = check_id.as_ref().is_some_and(|id| !id.is_empty());
                 let service_id = service_id.filter(|_| !has_check);
-                CatalogCommand::Deregister(Deregister { node, service_id, check_id })
+                CatalogCommand::Deregister(Deregister {
+                    node,
+                    service_id,
+                    check_id,
+                })
             }
         })
     }
@@ -188,7 +207,10 @@ impl From<KeyOp> for KvOp {
         KvOp::Write(match old {
             KeyOp::Get(key) => return KvOp::Get(key),
             KeyOp::GetOrEmpty(key) => {
-                return KvOp::GetOr(MissingKv { key, ..MissingKv::default() });
+                return KvOp::GetOr(MissingKv {
+                    key,
+                    ..MissingKv::default()
+                });
             }
             KeyOp::GetTree(key) => return KvOp::GetTree(key),
             KeyOp::CheckIndex(key, index) => return KvOp::CheckIndex(key, index),
@@ -219,9 +241,10 @@ impl From<System> for SystemCommand {
         match old {
             System::ClusterId(id) => SystemCommand::ClusterId(id),
             System::Level(level) => SystemCommand::Level(Level(level)),
-            System::ReapTombstones(through) => {
-                SystemCommand::ReapOldest { through, most: u32::MAX }
-            }
+            System::ReapTombstones(through) => SystemCommand::ReapOldest {
+                through,
+                most: u32::MAX,
+            },
             System::Barrier => SystemCommand::Barrier,
             System::ReapOldest(through, most) => SystemCommand::ReapOldest { through, most },
         }

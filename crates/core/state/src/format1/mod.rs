@@ -29,9 +29,21 @@ struct OldStamp {
 
 impl From<OldStamp> for Stamp {
     fn from(old: OldStamp) -> Stamp {
-        let OldStamp { wall_ms, author, source, reason, .. } = old;
+        let OldStamp {
+            wall_ms,
+            author,
+            source,
+            reason,
+            ..
+        } = old;
 
-        Stamp { wall_ms, author, source, reason, origin: None }
+        Stamp {
+            wall_ms,
+            author,
+            source,
+            reason,
+            origin: None,
+        }
     }
 }
 

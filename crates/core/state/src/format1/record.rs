@@ -63,8 +63,22 @@ struct Kv {
 
 impl From<Kv> for KvRow {
     fn from(old: Kv) -> KvRow {
-        let Kv { key, value, lock_index, flags, session, create_index, modify_index } = old;
-        let (key, lock) = (key.as_bytes(), Lock { session, lock_index });
+        let Kv {
+            key,
+            value,
+            lock_index,
+            flags,
+            session,
+            create_index,
+            modify_index,
+        } = old;
+        let (key, lock) = (
+            key.as_bytes(),
+            Lock {
+                session,
+                lock_index,
+            },
+        );
         let mut row = KvRow::new(Tenancy::default(), key, &value, flags, lock, modify_index);
         row.create_index = create_index;
         row
@@ -81,8 +95,16 @@ struct Session {
 
 impl From<Session> for SessionRow {
     fn from(old: Session) -> SessionRow {
-        let Session { create, create_index, modify_index } = old;
-        SessionRow { create_index, modify_index, ..create.into() }
+        let Session {
+            create,
+            create_index,
+            modify_index,
+        } = old;
+        SessionRow {
+            create_index,
+            modify_index,
+            ..create.into()
+        }
     }
 }
 
@@ -110,25 +132,49 @@ fn upgrade(record: Record) -> Result<Item, CodecError> {
         Record::System(cluster_id, level, index_base, index, stamp_ms) => {
             let (level, recoveries) = (Level(level), Vec::new());
             let age_clock = None;
-            let system =
-                System { cluster_id, level, index_base, index, stamp_ms, recoveries, age_clock };
+            let system = System {
+                cluster_id,
+                level,
+                index_base,
+                index,
+                stamp_ms,
+                recoveries,
+                age_clock,
+            };
             codec::Record::System(system)
         }
         Record::Indexes(old) => {
-            let OldIndexes { extinct, node_extinct, nodes, services, checks, .. } = old;
+            let OldIndexes {
+                extinct,
+                node_extinct,
+                nodes,
+                services,
+                checks,
+                ..
+            } = old;
             codec::Record::Indexes(Indexes {
                 kv: old.kv,
                 kv_floor: old.kv_floor,
                 sessions: old.sessions,
-                catalog: TableIndexes { nodes, services, checks, extinct, node_extinct },
+                catalog: TableIndexes {
+                    nodes,
+                    services,
+                    checks,
+                    extinct,
+                    node_extinct,
+                },
                 connect: old.connect,
                 coordinates: Index(0),
             })
         }
         Record::Kv(row) => codec::Record::Kv(KvRow::from(row).into()),
-        Record::Tombstone(key, index) => {
-            codec::Record::Tombstone(key, Tombstone { index, tree_bytes: None })
-        }
+        Record::Tombstone(key, index) => codec::Record::Tombstone(
+            key,
+            Tombstone {
+                index,
+                tree_bytes: None,
+            },
+        ),
         Record::Session(row) => codec::Record::Session(SessionRow::from(row).into()),
         Record::Node(row) => codec::Record::Node(row.into()),
         Record::Service(row) => codec::Record::Service(row.upgrade()?.into()),

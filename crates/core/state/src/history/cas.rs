@@ -12,11 +12,18 @@ pub(crate) fn last_changes<'a>(
     tables: &'a Tables,
 ) -> impl Iterator<Item = (&'a [u8], Index)> {
     let Tables { kv, history, .. } = tables;
-    let deleted = kv.tombstones_from(&target.key).take_while(|(key, _)| target.has(&key.0));
+    let deleted = kv
+        .tombstones_from(&target.key)
+        .take_while(|(key, _)| target.has(&key.0));
     let deleted = deleted.map(|(key, tombstone)| (key.as_bytes(), tombstone.index));
-    let recorded =
-        history.lists(target).filter_map(|it| Some((&*it.key, it.changes.last()?.index)));
-    target.rows(kv).map(|row| (row.key(), row.modify_index)).chain(recorded).chain(deleted)
+    let recorded = history
+        .lists(target)
+        .filter_map(|it| Some((&*it.key, it.changes.last()?.index)));
+    target
+        .rows(kv)
+        .map(|row| (row.key(), row.modify_index))
+        .chain(recorded)
+        .chain(deleted)
 }
 
 /// The index of the newest change of the keys that count.
@@ -39,7 +46,9 @@ pub(crate) fn require_unchanged(
     let newest = newest_change(target, tables, counts).max(tables.backup.history.restored);
     if newest > cas {
         let (key, newest) = (target.key.to_string(), newest.0);
-        return Err(Refusal::Conflict(format!("{key:?} has changed at index {newest}")));
+        return Err(Refusal::Conflict(format!(
+            "{key:?} has changed at index {newest}"
+        )));
     }
     Ok(())
 }

@@ -19,10 +19,7 @@ pub enum Trial {
         cas: Option<Index>,
     },
     /// A push without its edits, which may be too large for a query.
-    Push {
-        prefix: Key,
-        cas: Option<Index>,
-    },
+    Push { prefix: Key, cas: Option<Index> },
 }
 
 impl Trial {
@@ -36,7 +33,10 @@ impl Trial {
 
     pub(super) fn run(&self, tables: &Tables, now: Index) -> Result<Vec<KeyDiff>, Refusal> {
         if !tables.has_safety_rules() {
-            return Err(Refusal::Level { have: tables.system.level.0, need: LEVEL_SAFETY.0 });
+            return Err(Refusal::Level {
+                have: tables.system.level.0,
+                need: LEVEL_SAFETY.0,
+            });
         }
         let mut copy = tables.clone();
         let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
@@ -77,7 +77,11 @@ pub(super) fn dry_run(
 
 fn changes(writer: Writer<'_>) -> Vec<KeyDiff> {
     let changes = writer.keys.into_iter().filter_map(|(before, after)| {
-        Some(KeyDiff { key: before.as_ref().or(after.as_ref())?.key_owned(), before, after })
+        Some(KeyDiff {
+            key: before.as_ref().or(after.as_ref())?.key_owned(),
+            before,
+            after,
+        })
     });
     changes.collect()
 }

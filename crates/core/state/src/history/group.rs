@@ -43,13 +43,19 @@ pub(super) type Changes = SmallVec<[Change; 1]>;
 
 impl KeyHistory<'_> {
     pub fn to_list(&self) -> ChangeList {
-        ChangeList { key: self.key.into(), changes: self.changes.iter().cloned().collect() }
+        ChangeList {
+            key: self.key.into(),
+            changes: self.changes.iter().cloned().collect(),
+        }
     }
 }
 
 impl ChangeList {
     pub fn history(&self) -> KeyHistory<'_> {
-        KeyHistory { key: &self.key, changes: Cow::Borrowed(&self.changes) }
+        KeyHistory {
+            key: &self.key,
+            changes: Cow::Borrowed(&self.changes),
+        }
     }
 
     fn bytes(&self) -> u64 {
@@ -60,7 +66,9 @@ impl ChangeList {
 impl HasAge for ChangeList {
     fn age(&self) -> Age<'_> {
         let oldest = self.changes.first();
-        oldest.map(|change| (change.wall_ms, change.index, &*self.key)).unwrap_or_default()
+        oldest
+            .map(|change| (change.wall_ms, change.index, &*self.key))
+            .unwrap_or_default()
     }
 }
 
@@ -73,7 +81,12 @@ impl HasAge for KvRow {
 
 impl Group {
     pub fn new(rule: Rule) -> Group {
-        Group { rule, bytes: 0, changed: OldestFirst::by_date(), created: OldestFirst::by_date() }
+        Group {
+            rule,
+            bytes: 0,
+            changed: OldestFirst::by_date(),
+            created: OldestFirst::by_date(),
+        }
     }
 
     pub fn order_by_index(&mut self) {
@@ -140,7 +153,10 @@ fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
 
 /// The history that the note in a row stands for.
 pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
-    KeyHistory { key: row.key(), changes: first_change(row).into_iter().collect() }
+    KeyHistory {
+        key: row.key(),
+        changes: first_change(row).into_iter().collect(),
+    }
 }
 
 pub(super) fn first_change(row: &KvRow) -> Option<Change> {
@@ -169,7 +185,13 @@ mod tests {
         let apply = |(key, value): &(String, u8)| {
             if *value == 0 {
                 return (
-                    kv.remove(&key.as_str().into(), Tombstone { index, tree_bytes: None }),
+                    kv.remove(
+                        &key.as_str().into(),
+                        Tombstone {
+                            index,
+                            tree_bytes: None,
+                        },
+                    ),
                     None,
                 );
             }
@@ -189,7 +211,10 @@ mod tests {
     fn content(history: &HistoryTables, kv: &KvTables) -> String {
         assert_eq!(history.rows().count(), history.row_count());
         let groups = Vec::from_iter(history.groups.iter().map(|it| (&it.rule, it.bytes)));
-        format!("{groups:?} {:?}", Vec::from_iter(history.of(kv, &KeyOrPrefix::prefix(""))))
+        format!(
+            "{groups:?} {:?}",
+            Vec::from_iter(history.of(kv, &KeyOrPrefix::prefix("")))
+        )
     }
 
     #[test]

@@ -32,7 +32,9 @@ impl<T: HasAge> OldestFirst<T> {
 
     /// Sorts the histories by index from now on.
     pub fn order_by_index(&mut self) {
-        let OldestFirst::ByDate(by_date) = self else { return };
+        let OldestFirst::ByDate(by_date) = self else {
+            return;
+        };
         let mut by_index = RowSet::new();
         for row in by_date.iter() {
             by_index.insert(row);
@@ -89,7 +91,9 @@ impl<T: HasAge> OldestFirst<T> {
 
 /// Most rows that are missing are older than the first one, which spares the search.
 fn has<O: Order>(rows: &RowSet<O>, row: &O::Row) -> bool {
-    let is_in_range = rows.first().is_some_and(|first| O::compare(O::key(row), first).is_ge());
+    let is_in_range = rows
+        .first()
+        .is_some_and(|first| O::compare(O::key(row), first).is_ge());
     is_in_range && rows.get(O::key(row)).is_some()
 }
 

@@ -30,7 +30,11 @@ pub(super) fn rows_at(
             && !changed.contains_key(row.key())
             && (has_history || row.modify_index <= index)
     };
-    let mut rows: Vec<_> = target.rows(&tables.kv).filter(is_unchanged).cloned().collect();
+    let mut rows: Vec<_> = target
+        .rows(&tables.kv)
+        .filter(is_unchanged)
+        .cloned()
+        .collect();
     rows.extend(changed.into_values().flatten());
     rows.order_by(|one, other| one.key().cmp(other.key()));
     Ok(rows)
@@ -44,13 +48,20 @@ pub(super) fn diff(
     is_visible: Visible<'_>,
 ) -> Result<Vec<KeyDiff>, HistoryError> {
     let earlier = changed_after(tables, target, from, is_visible)?;
-    let later =
-        to.map(|to| changed_after(tables, target, to, is_visible)).transpose()?.unwrap_or_default();
-    let keys = earlier.keys().chain(later.keys().filter(|key| !earlier.contains_key(*key)));
+    let later = to
+        .map(|to| changed_after(tables, target, to, is_visible))
+        .transpose()?
+        .unwrap_or_default();
+    let keys = earlier
+        .keys()
+        .chain(later.keys().filter(|key| !earlier.contains_key(*key)));
     let differences = keys.filter_map(|name| {
         let key = Key::from(*name);
-        let [before, after] = [&earlier, &later]
-            .map(|side| side.get(name).cloned().unwrap_or_else(|| tables.kv.get(&key).cloned()));
+        let [before, after] = [&earlier, &later].map(|side| {
+            side.get(name)
+                .cloned()
+                .unwrap_or_else(|| tables.kv.get(&key).cloned())
+        });
         (!is_same(before.as_ref(), after.as_ref())).then_some(KeyDiff { key, before, after })
     });
     let mut differences: Vec<KeyDiff> = differences.collect();
@@ -64,10 +75,16 @@ pub(super) fn last_change(
     target: &KeyOrPrefix,
     is_visible: Visible<'_>,
 ) -> Result<Change, HistoryError> {
-    let all = tables.history.of(&tables.kv, target).filter(|history| is_visible(history.key));
-    let last =
-        all.filter_map(|history| history.changes.last().cloned()).max_by_key(|change| change.index);
-    last.ok_or_else(|| HistoryError::NoChange { target: target.key.clone() })
+    let all = tables
+        .history
+        .of(&tables.kv, target)
+        .filter(|history| is_visible(history.key));
+    let last = all
+        .filter_map(|history| history.changes.last().cloned())
+        .max_by_key(|change| change.index);
+    last.ok_or_else(|| HistoryError::NoChange {
+        target: target.key.clone(),
+    })
 }
 
 /// The keys that have changed after an index, each with its row at that index.
@@ -78,13 +95,25 @@ fn changed_after<'a>(
     is_visible: Visible<'_>,
 ) -> Result<SortedMap<&'a [u8], Option<Arc<KvRow>>>, HistoryError> {
     if history.rule_of(&target.key.0).limits.changes == 0 {
-        return Err(HistoryError::Off { target: target.key.clone() });
+        return Err(HistoryError::Off {
+            target: target.key.clone(),
+        });
     }
-    if let Some((_, to)) = history.restores.iter().find(|(from, to)| *from < index && index < *to) {
-        return Err(HistoryError::Restored { index, restored_at: *to });
+    if let Some((_, to)) = history
+        .restores
+        .iter()
+        .find(|(from, to)| *from < index && index < *to)
+    {
+        return Err(HistoryError::Restored {
+            index,
+            restored_at: *to,
+        });
     }
     let floor = floor_of(history, target);
-    let too_old = || HistoryError::TooOld { target: target.key.clone(), floor };
+    let too_old = || HistoryError::TooOld {
+        target: target.key.clone(),
+        floor,
+    };
     let mut changed = SortedMap::new();
     let mut is_proven = false;
     for found in history.of(kv, target).filter(|found| is_visible(found.key)) {
@@ -96,17 +125,26 @@ fn changed_after<'a>(
         let row = match &next.before {
             Before::Row(row) if row.modify_index <= index => Some(row.clone()),
             _ if next.previous > index => {
-                return Err(HistoryError::ValueDropped { key: found.key.into(), index });
+                return Err(HistoryError::ValueDropped {
+                    key: found.key.into(),
+                    index,
+                });
             }
             _ if next.previous.0 == 0 && index < floor => return Err(too_old()),
             Before::Row(row) => Some(row.clone()),
             Before::Absent => None,
-            Before::Purged => return Err(HistoryError::Purged { key: found.key.into() }),
+            Before::Purged => {
+                return Err(HistoryError::Purged {
+                    key: found.key.into(),
+                });
+            }
         };
         is_proven = true;
         changed.insert(found.key, row);
     }
-    is_proven |= kv.get(&target.key).is_some_and(|row| row.modify_index <= index);
+    is_proven |= kv
+        .get(&target.key)
+        .is_some_and(|row| row.modify_index <= index);
     // A key that was deleted since may have left the history altogether.
     if index < floor && (target.is_prefix || !is_proven) {
         return Err(too_old());
@@ -119,7 +157,13 @@ fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
     let rules = history.groups.iter().map(|group| &group.rule);
     let below = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 
-    let gaps =
-        history.gaps.iter().filter(|(prefix, _)| target.overlaps(prefix)).map(|(_, floor)| *floor);
-    below.map(|rule| rule.floor).chain(gaps).fold(history.rule_of(&target.key.0).floor, Index::max)
+    let gaps = history
+        .gaps
+        .iter()
+        .filter(|(prefix, _)| target.overlaps(prefix))
+        .map(|(_, floor)| *floor);
+    below
+        .map(|rule| rule.floor)
+        .chain(gaps)
+        .fold(history.rule_of(&target.key.0).floor, Index::max)
 }

@@ -17,12 +17,21 @@ use crate::session::{EndCause, SessionDeletion};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum HistoryQuery {
     /// At most `limit` versions with an index below `before`, the newest first.
-    Versions { target: KeyOrPrefix, before: Index, limit: usize, has_values: bool },
+    Versions {
+        target: KeyOrPrefix,
+        before: Index,
+        limit: usize,
+        has_values: bool,
+    },
     /// The rows at an index.
     At(KeyOrPrefix, Index),
     /// What differs between two indexes. Without the first: before the last change. Without the
     /// second: now.
-    Diff { target: KeyOrPrefix, from: Option<Index>, to: Option<Index> },
+    Diff {
+        target: KeyOrPrefix,
+        from: Option<Index>,
+        to: Option<Index>,
+    },
     /// The limits.
     Rules,
     /// What a write would change.
@@ -30,7 +39,12 @@ pub enum HistoryQuery {
     /// The same for an undo or a push.
     Trial(Trial),
     /// As `Versions`, with an index above `after`.
-    VersionsAfter { target: KeyOrPrefix, after: Index, limit: usize, has_values: bool },
+    VersionsAfter {
+        target: KeyOrPrefix,
+        after: Index,
+        limit: usize,
+        has_values: bool,
+    },
     /// The keys that were deleted with sessions after a recent index, with or without history.
     SessionDeletions { after: Index, cause: EndCause },
 }

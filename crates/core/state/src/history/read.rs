@@ -30,8 +30,14 @@ pub(crate) fn answer(
         filter.shows_all_of(target);
     }
     let versions = |target, (after, before), limit: usize, has_values| {
-        let search =
-            Search { tables, target, after, before, limit: limit.min(VERSIONS_MAX), is_visible };
+        let search = Search {
+            tables,
+            target,
+            after,
+            before,
+            limit: limit.min(VERSIONS_MAX),
+            is_visible,
+        };
         HistoryBody::Versions(search.versions(journal, now, has_values))
     };
     let past = |index: Index| match index > now {
@@ -39,12 +45,18 @@ pub(crate) fn answer(
         false => Ok(index),
     };
     match query {
-        HistoryQuery::Versions { target, before, limit, has_values } => {
-            versions(target, (Index(0), *before), *limit, *has_values)
-        }
-        HistoryQuery::VersionsAfter { target, after, limit, has_values } => {
-            versions(target, (*after, Index(u64::MAX)), *limit, *has_values)
-        }
+        HistoryQuery::Versions {
+            target,
+            before,
+            limit,
+            has_values,
+        } => versions(target, (Index(0), *before), *limit, *has_values),
+        HistoryQuery::VersionsAfter {
+            target,
+            after,
+            limit,
+            has_values,
+        } => versions(target, (*after, Index(u64::MAX)), *limit, *has_values),
         HistoryQuery::At(target, index) => HistoryBody::Rows(
             past(*index)
                 .and_then(|index| point_in_time::rows_at(tables, target, index, is_visible))
@@ -54,7 +66,12 @@ pub(crate) fn answer(
             let before_last =
                 || Ok(point_in_time::last_change(tables, target, is_visible)?.index_before());
             let differences = from.map_or_else(before_last, past).and_then(|from| {
-                point_in_time::diff(tables, target, (from, to.map(past).transpose()?), is_visible)
+                point_in_time::diff(
+                    tables,
+                    target,
+                    (from, to.map(past).transpose()?),
+                    is_visible,
+                )
             });
             HistoryBody::Diff(differences.map_err(|why| why.to_string()))
         }

@@ -20,15 +20,25 @@ pub struct KeyOrPrefix {
 
 impl KeyOrPrefix {
     pub fn prefix(key: impl Into<Key>) -> KeyOrPrefix {
-        KeyOrPrefix { key: key.into(), is_prefix: true }
+        KeyOrPrefix {
+            key: key.into(),
+            is_prefix: true,
+        }
     }
 
     pub fn key(key: impl Into<Key>) -> KeyOrPrefix {
-        KeyOrPrefix { key: key.into(), is_prefix: false }
+        KeyOrPrefix {
+            key: key.into(),
+            is_prefix: false,
+        }
     }
 
     pub fn has(&self, key: &[u8]) -> bool {
-        if self.is_prefix { key.starts_with(&self.key.0) } else { key == self.key.0 }
+        if self.is_prefix {
+            key.starts_with(&self.key.0)
+        } else {
+            key == self.key.0
+        }
     }
 
     /// True if a key with this prefix may be one of its keys.
@@ -39,7 +49,11 @@ impl KeyOrPrefix {
     /// The right for all of its keys.
     pub fn need(&self, access: Access) -> Need<'_> {
         let need = Resource::Key.need(access, &self.key);
-        if self.is_prefix { need.and_below() } else { need }
+        if self.is_prefix {
+            need.and_below()
+        } else {
+            need
+        }
     }
 
     pub(crate) fn rows<'a>(&self, kv: &'a KvTables) -> impl Iterator<Item = &'a Arc<KvRow>> {
@@ -108,7 +122,11 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits { changes: CHANGES_DEFAULT, age_ms: AGE_MS_DEFAULT, bytes: BYTES_DEFAULT }
+        Limits {
+            changes: CHANGES_DEFAULT,
+            age_ms: AGE_MS_DEFAULT,
+            bytes: BYTES_DEFAULT,
+        }
     }
 }
 

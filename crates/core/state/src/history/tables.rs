@@ -56,8 +56,16 @@ impl HistoryTables {
             is_ordered_by_index: self.is_ordered_by_index,
             ..HistoryTables::default()
         };
-        new.load_rule(Rule { floor, ..Rule::default() });
-        self.groups.iter().for_each(|group| new.load_rule(Rule { floor, ..group.rule.clone() }));
+        new.load_rule(Rule {
+            floor,
+            ..Rule::default()
+        });
+        self.groups.iter().for_each(|group| {
+            new.load_rule(Rule {
+                floor,
+                ..group.rule.clone()
+            })
+        });
         new
     }
 
@@ -65,7 +73,9 @@ impl HistoryTables {
     pub fn order_by_index(&mut self) {
         if !self.is_ordered_by_index {
             self.is_ordered_by_index = true;
-            Arc::make_mut(&mut self.groups).iter_mut().for_each(Group::order_by_index);
+            Arc::make_mut(&mut self.groups)
+                .iter_mut()
+                .for_each(Group::order_by_index);
         }
     }
 
@@ -88,7 +98,11 @@ impl HistoryTables {
         // below `LEVEL_EXPIRY` this server must reach the same state as they do.
         let has_age_clock = ages.is_some();
         let pause_ms = |last_ms: u64| {
-            if has_age_clock { wall_ms.abs_diff(last_ms) } else { wall_ms.saturating_sub(last_ms) }
+            if has_age_clock {
+                wall_ms.abs_diff(last_ms)
+            } else {
+                wall_ms.saturating_sub(last_ms)
+            }
         };
         for (before, after) in keys {
             let Some(key) = before.as_ref().or(after.as_ref()).map(|row| row.key()) else {
@@ -113,9 +127,25 @@ impl HistoryTables {
             if let Some(by) = by.take().filter(|by| self.last_by.as_deref() != Some(by)) {
                 self.last_by = Some(Arc::new(by));
             }
-            let (by, before) = (self.last_by.clone().unwrap_or_default(), before.clone().into());
-            changes.push(Change { index, previous, wall_ms, by, before, is_quick });
-            if changes.iter().rev().take_while(|change| change.is_quick).count() > QUICK_KEPT {
+            let (by, before) = (
+                self.last_by.clone().unwrap_or_default(),
+                before.clone().into(),
+            );
+            changes.push(Change {
+                index,
+                previous,
+                wall_ms,
+                by,
+                before,
+                is_quick,
+            });
+            if changes
+                .iter()
+                .rev()
+                .take_while(|change| change.is_quick)
+                .count()
+                > QUICK_KEPT
+            {
                 changes.remove(changes.len() - 1 - QUICK_KEPT);
             }
             changes.drain(..changes.len().saturating_sub(changes_max));
@@ -154,8 +184,12 @@ impl HistoryTables {
 
     /// Drops the oldest change of a group.
     fn drop_first(&mut self, place: usize) {
-        let Some(group) = Arc::make_mut(&mut self.groups).get_mut(place) else { return };
-        let Some((_, index, key)) = group.oldest() else { return };
+        let Some(group) = Arc::make_mut(&mut self.groups).get_mut(place) else {
+            return;
+        };
+        let Some((_, index, key)) = group.oldest() else {
+            return;
+        };
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             self.notes_dropped_through = self.notes_dropped_through.max(index);
@@ -170,7 +204,9 @@ impl HistoryTables {
     }
 
     fn put(&mut self, list: ChangeList) {
-        let Some(group) = group_of(&mut self.groups, &list.key) else { return };
+        let Some(group) = group_of(&mut self.groups, &list.key) else {
+            return;
+        };
         let new = Arc::new(list);
         group.put(new.clone(), self.keys.insert(ByKey(new)).map(|old| old.0));
     }
@@ -180,26 +216,39 @@ impl HistoryTables {
         if let (Some(row), [change]) = (row, &*changes)
             && Self::note_creation(row, change)
         {
-            return group_of(&mut self.groups, key).into_iter().for_each(|it| it.put_created(row));
+            return group_of(&mut self.groups, key)
+                .into_iter()
+                .for_each(|it| it.put_created(row));
         }
         if let Some(row) = row.filter(|row| row.creation.0.get().is_some()) {
             self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             self.convert_to_list(row);
         }
-        self.put(ChangeList { key: key.into(), changes });
+        self.put(ChangeList {
+            key: key.into(),
+            changes,
+        });
     }
 
     /// True if the row can stand for this change, because it was the key's first.
     fn note_creation(row: &KvRow, change: &Change) -> bool {
-        let Change { index, previous: Index(0), before: Before::Absent, is_quick: false, .. } =
-            change
+        let Change {
+            index,
+            previous: Index(0),
+            before: Before::Absent,
+            is_quick: false,
+            ..
+        } = change
         else {
             return false;
         };
         if *index != row.modify_index || change.by.reason.len() > NOTE_REASON_BYTES_MAX {
             return false;
         }
-        let creation = Creation { wall_ms: change.wall_ms, by: change.by.clone() };
+        let creation = Creation {
+            wall_ms: change.wall_ms,
+            by: change.by.clone(),
+        };
         *row.creation.0.get_or_init(|| creation.clone()) == creation
     }
 
@@ -255,18 +304,25 @@ impl HistoryTables {
         target: &'a KeyOrPrefix,
     ) -> impl Iterator<Item = &'a ChangeList> {
         let from = self.keys.starting_at(target.key.as_bytes());
-        from.map(|found| &*found.0).take_while(|list| target.has(&list.key))
+        from.map(|found| &*found.0)
+            .take_while(|list| target.has(&list.key))
     }
 
     fn group(&self, key: &[u8]) -> Option<&Group> {
-        self.groups.iter().rfind(|group| key.starts_with(&group.rule.prefix.0))
+        self.groups
+            .iter()
+            .rfind(|group| key.starts_with(&group.rule.prefix.0))
     }
 
     /// Before the history has begun, all keys have a rule that keeps nothing.
     pub(super) fn rule_of(&self, key: &[u8]) -> &Rule {
         static NONE: Rule = Rule {
             prefix: Key(bytes::Bytes::new()),
-            limits: Limits { changes: 0, age_ms: 0, bytes: 0 },
+            limits: Limits {
+                changes: 0,
+                age_ms: 0,
+                bytes: 0,
+            },
             floor: Index(0),
         };
         self.group(key).map_or(&NONE, |group| &group.rule)
@@ -279,20 +335,33 @@ impl HistoryTables {
 
     /// The prefixes with such a rule.
     pub fn prefixes_off(&self) -> impl Iterator<Item = &Key> {
-        self.groups.iter().filter(|it| it.rule.limits.changes == 0).map(|it| &it.rule.prefix)
+        self.groups
+            .iter()
+            .filter(|it| it.rule.limits.changes == 0)
+            .map(|it| &it.rule.prefix)
     }
 
     /// Turns the history off wherever it is off in `earlier`.
     pub fn keep_off(&mut self, index: Index, earlier: &Self) {
         let own = Vec::from_iter(self.groups.iter().map(|it| it.rule.prefix.clone()));
-        for prefix in earlier.prefixes_off().chain(own.iter().filter(|it| earlier.is_off(&it.0))) {
+        for prefix in earlier
+            .prefixes_off()
+            .chain(own.iter().filter(|it| earlier.is_off(&it.0)))
+        {
             self.turn_off(index, prefix);
         }
     }
 
     pub fn turn_off(&mut self, index: Index, prefix: &Key) {
         if !self.is_off(&prefix.0) && self.has_room_for(prefix) {
-            self.set_rule(index, prefix, Some(Limits { changes: 0, ..Limits::default() }));
+            self.set_rule(
+                index,
+                prefix,
+                Some(Limits {
+                    changes: 0,
+                    ..Limits::default()
+                }),
+            );
         }
     }
 
@@ -301,7 +370,9 @@ impl HistoryTables {
     }
 
     pub fn has_old_values(&self, target: &KeyOrPrefix) -> bool {
-        self.lists(target).flat_map(|history| &history.changes).any(Change::has_value)
+        self.lists(target)
+            .flat_map(|history| &history.changes)
+            .any(Change::has_value)
     }
 
     /// Forgets the old values of the chosen keys. Returns their number.
@@ -316,7 +387,10 @@ impl HistoryTables {
         let found: Vec<ChangeList> = found.cloned().collect();
         let count = found.len();
         for mut history in found {
-            let with_value = history.changes.iter_mut().filter(|change| change.has_value());
+            let with_value = history
+                .changes
+                .iter_mut()
+                .filter(|change| change.has_value());
             with_value.for_each(|change| change.before = Before::Purged);
             self.put(history);
         }
@@ -326,7 +400,11 @@ impl HistoryTables {
     /// Sets or removes the rule of a prefix. The empty one returns to the defaults.
     pub(super) fn set_rule(&mut self, index: Index, prefix: &Key, limits: Option<Limits>) {
         let earlier = self.rule_of(&prefix.0).clone();
-        let floor = if earlier.limits.changes == 0 { index } else { earlier.floor };
+        let floor = if earlier.limits.changes == 0 {
+            index
+        } else {
+            earlier.floor
+        };
         let target = KeyOrPrefix::prefix(prefix.clone());
         let is_moved = |history: &&ChangeList| self.rule_of(&history.key).prefix == earlier.prefix;
         let moved: Vec<ChangeList> = self.lists(&target).filter(is_moved).cloned().collect();
@@ -342,7 +420,11 @@ impl HistoryTables {
             created.iter().for_each(|row| group.remove_created(row));
         }
         match limits.or(prefix.is_empty().then(Limits::default)) {
-            Some(limits) => self.load_rule(Rule { prefix: prefix.clone(), limits, floor }),
+            Some(limits) => self.load_rule(Rule {
+                prefix: prefix.clone(),
+                limits,
+                floor,
+            }),
             None if earlier.prefix == *prefix => {
                 Arc::make_mut(&mut self.groups).retain(|group| group.rule.prefix != *prefix);
                 self.add_gap(prefix.clone(), floor);
@@ -357,7 +439,9 @@ impl HistoryTables {
             self.notes_dropped_through = dropped.fold(self.notes_dropped_through, Index::max);
         }
         for mut history in moved.into_iter().filter(|_| changes_max > 0) {
-            history.changes.drain(..history.changes.len().saturating_sub(changes_max));
+            history
+                .changes
+                .drain(..history.changes.len().saturating_sub(changes_max));
             self.put(history);
         }
     }
@@ -385,7 +469,10 @@ impl HistoryTables {
     fn load_rule(&mut self, rule: Rule) {
         let groups = Arc::make_mut(&mut self.groups);
         match groups.binary_search_by(|group| group.rule.prefix.cmp(&rule.prefix)) {
-            Ok(place) => groups.get_mut(place).into_iter().for_each(|it| it.rule = rule.clone()),
+            Ok(place) => groups
+                .get_mut(place)
+                .into_iter()
+                .for_each(|it| it.rule = rule.clone()),
             Err(place) => {
                 let mut group = Group::new(rule);
                 if self.is_ordered_by_index {
@@ -404,13 +491,25 @@ impl HistoryTables {
     }
 
     pub fn rows(&self) -> impl Iterator<Item = HistoryRow> {
-        let rules = self.groups.iter().map(|group| HistoryRow::Rule(group.rule.clone()));
-        let gaps = self.gaps.iter().map(|(prefix, floor)| HistoryRow::Gap(prefix.clone(), *floor));
+        let rules = self
+            .groups
+            .iter()
+            .map(|group| HistoryRow::Rule(group.rule.clone()));
+        let gaps = self
+            .gaps
+            .iter()
+            .map(|(prefix, floor)| HistoryRow::Gap(prefix.clone(), *floor));
         let changes = self.keys.iter().flat_map(|ByKey(history)| {
             let key = Key::from(&*history.key);
-            history.changes.iter().map(move |it| HistoryRow::Change(key.clone(), it.clone()))
+            history
+                .changes
+                .iter()
+                .map(move |it| HistoryRow::Change(key.clone(), it.clone()))
         });
-        let restores = self.restores.iter().map(|(from, to)| HistoryRow::Restored(*from, *to));
+        let restores = self
+            .restores
+            .iter()
+            .map(|(from, to)| HistoryRow::Restored(*from, *to));
         let created = self
             .groups
             .iter()
@@ -451,7 +550,11 @@ impl HistoryTables {
                 }
                 let mut changes = Changes::with_capacity(old.len() + 1);
                 changes.extend(old.iter().cloned());
-                change.by = self.last_by.take().filter(|by| *by == change.by).unwrap_or(change.by);
+                change.by = self
+                    .last_by
+                    .take()
+                    .filter(|by| *by == change.by)
+                    .unwrap_or(change.by);
                 self.last_by = Some(change.by.clone());
                 changes.push(change);
                 self.store(&key.0, row, changes);
@@ -462,7 +565,10 @@ impl HistoryTables {
 }
 
 fn group_of<'a>(groups: &'a mut Arc<Vec<Group>>, key: &[u8]) -> Option<&'a mut Group> {
-    Arc::make_mut(groups).iter_mut().rev().find(|group| key.starts_with(&group.rule.prefix.0))
+    Arc::make_mut(groups)
+        .iter_mut()
+        .rev()
+        .find(|group| key.starts_with(&group.rule.prefix.0))
 }
 
 /// True if both are absent, or have the same value and flags.

@@ -32,13 +32,27 @@ pub(super) struct Search<'a> {
 impl<'a> Search<'a> {
     /// `now` is the index of the state.
     pub fn versions(&self, journal: &FeedJournal, now: Index, has_values: bool) -> Vec<Version> {
-        let Search { tables, target, after, before, limit, .. } = *self;
-        let keys = self.recent_keys(journal, now).unwrap_or_else(|| self.newest_keys());
+        let Search {
+            tables,
+            target,
+            after,
+            before,
+            limit,
+            ..
+        } = *self;
+        let keys = self
+            .recent_keys(journal, now)
+            .unwrap_or_else(|| self.newest_keys());
         let mut versions: Vec<_> = keys.iter().flat_map(|it| versions_of(tables, it)).collect();
         if !target.is_prefix && keys.is_empty() {
             versions.extend(tables.kv.get(&target.key).map(|row| {
                 let (key, value) = (target.key.clone(), Before::Row(row.clone()));
-                Version { key, index: row.modify_index, made: None, value }
+                Version {
+                    key,
+                    index: row.modify_index,
+                    made: None,
+                    value,
+                }
             }));
         }
         versions.retain(|version| after < version.index && version.index < before);
@@ -73,31 +87,61 @@ impl<'a> Search<'a> {
             if let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref())
                 && self.target.has(row.key())
                 && (self.is_visible)(row.key())
-                && let Some(history) =
-                    self.tables.history.get(row.key(), self.tables.kv.find(row.key()))
-                && history.changes.last().is_some_and(|last| last.index == change.index)
+                && let Some(history) = self
+                    .tables
+                    .history
+                    .get(row.key(), self.tables.kv.find(row.key()))
+                && history
+                    .changes
+                    .last()
+                    .is_some_and(|last| last.index == change.index)
             {
                 found.insert(history.key, history);
                 oldest = change.index;
             }
         }
-        journal.reaches(position, now).then(|| found.into_values().collect())
+        journal
+            .reaches(position, now)
+            .then(|| found.into_values().collect())
     }
 
     /// Only the keys with the newest changes can have the newest versions.
     fn newest_keys(&self) -> Vec<KeyHistory<'a>> {
-        let Search { tables, target, before, limit, is_visible, .. } = *self;
+        let Search {
+            tables,
+            target,
+            before,
+            limit,
+            is_visible,
+            ..
+        } = *self;
         let newest = |found: &KeyHistory<'_>| {
-            let earlier = found.changes.iter().rev().find(|change| change.index < before);
-            let first = found.changes.first().and_then(replaced).map(|(index, _)| index);
-            earlier.map(|change| change.index).or(first.filter(|index| *index < before))
+            let earlier = found
+                .changes
+                .iter()
+                .rev()
+                .find(|change| change.index < before);
+            let first = found
+                .changes
+                .first()
+                .and_then(replaced)
+                .map(|(index, _)| index);
+            earlier
+                .map(|change| change.index)
+                .or(first.filter(|index| *index < before))
         };
-        let keys = tables.history.of(&tables.kv, target).filter(|found| is_visible(found.key));
+        let keys = tables
+            .history
+            .of(&tables.kv, target)
+            .filter(|found| is_visible(found.key));
         let mut keys: Vec<_> = keys.map(|found| (Reverse(newest(&found)), found)).collect();
         if keys.len() > limit {
             keys.select_nth_unstable_by(limit, |a, b| (a.0, &a.1.key).cmp(&(b.0, &b.1.key)));
         }
-        keys.into_iter().take(limit).map(|(_, found)| found).collect()
+        keys.into_iter()
+            .take(limit)
+            .map(|(_, found)| found)
+            .collect()
     }
 }
 
@@ -117,13 +161,26 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
         match (versions.last_mut(), replaced(change)) {
             (Some(last), Some((index, value))) if last.index == index => last.value = value,
             (_, Some((index, value))) => {
-                versions.push(Version { key: key.clone(), index, made: None, value });
+                versions.push(Version {
+                    key: key.clone(),
+                    index,
+                    made: None,
+                    value,
+                });
             }
             (_, None) => {}
         }
         let (index, made) = (change.index, Some((change.wall_ms, change.by.clone())));
-        versions.push(Version { key: key.clone(), index, made, value: Before::Purged });
+        versions.push(Version {
+            key: key.clone(),
+            index,
+            made,
+            value: Before::Purged,
+        });
     }
-    versions.last_mut().into_iter().for_each(|it| it.value = tables.kv.get(&key).cloned().into());
+    versions
+        .last_mut()
+        .into_iter()
+        .for_each(|it| it.value = tables.kv.get(&key).cloned().into());
     versions
 }

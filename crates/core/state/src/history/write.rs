@@ -18,7 +18,11 @@ use crate::store::{Tables, Writer};
 pub enum HistoryCommand {
     /// Writes keys as they were at `index`; without one, before their last change. With `cas`, none
     /// of them may have changed after that index. It changes no held key.
-    Undo { target: KeyOrPrefix, index: Option<Index>, cas: Option<Index> },
+    Undo {
+        target: KeyOrPrefix,
+        index: Option<Index>,
+        cas: Option<Index>,
+    },
     /// Forgets the old values of keys. Their times and authors stay.
     Purge(KeyOrPrefix),
     /// Sets the limits of a prefix, or removes them.
@@ -36,7 +40,10 @@ impl HistoryCommand {
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Outcome {
     match try_apply(writer, command) {
-        Ok(keys) => Outcome::Written { index: writer.index, keys: keys as u64 },
+        Ok(keys) => Outcome::Written {
+            index: writer.index,
+            keys: keys as u64,
+        },
         Err(why) => Outcome::Refused(why),
     }
 }
@@ -57,12 +64,14 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
                     && kv.get(&Key::from(&*found.key)).is_none()
             }))
         }
-        HistoryCommand::Limit(_, Some(limits)) if limits.changes > CHANGES_MAX => {
-            Err(Refusal::Invalid(format!("a key has at most {CHANGES_MAX} versions")))
-        }
+        HistoryCommand::Limit(_, Some(limits)) if limits.changes > CHANGES_MAX => Err(
+            Refusal::Invalid(format!("a key has at most {CHANGES_MAX} versions")),
+        ),
         HistoryCommand::Limit(prefix, limits) => {
             if limits.is_some() && !history.has_room_for(prefix) {
-                return Err(Refusal::Invalid(format!("at most {RULES_MAX} prefixes have limits")));
+                return Err(Refusal::Invalid(format!(
+                    "at most {RULES_MAX} prefixes have limits"
+                )));
             }
             history.set_rule(writer.index, prefix, *limits);
             errors::purge(writer.tables, None);
@@ -82,23 +91,37 @@ pub(super) fn undo(
     if let Some(cas) = cas {
         require_unchanged(target, tables, cas, |key| !tables.history.is_off(key))?;
     }
-    let last = index.is_none().then(|| point_in_time::last_change(tables, target, &|_| true));
+    let last = index
+        .is_none()
+        .then(|| point_in_time::last_change(tables, target, &|_| true));
     let last = last.transpose()?;
-    let index = last.as_ref().map(Change::index_before).or(index).unwrap_or_default();
+    let index = last
+        .as_ref()
+        .map(Change::index_before)
+        .or(index)
+        .unwrap_or_default();
     if index >= writer.index {
-        return Err(Refusal::Invalid(format!("index {} is in the future", index.0)));
+        return Err(Refusal::Invalid(format!(
+            "index {} is in the future",
+            index.0
+        )));
     }
     let mut differences = point_in_time::diff(tables, target, (index, None), &|_| true)?;
     let is_held = |difference: &KeyDiff| locks::is_held(tables, &difference.key.0);
     if target.is_prefix {
         // The key of a session that has ended must not return.
         let was_held = |difference: &KeyDiff| {
-            difference.before.as_ref().is_some_and(|row| row.session().is_some())
+            difference
+                .before
+                .as_ref()
+                .is_some_and(|row| row.session().is_some())
         };
         differences.retain(|difference| !is_held(difference) && !was_held(difference));
     } else if tables.has_lock_rule() && differences.iter().any(is_held) {
         let key = target.key.to_string();
-        return Err(Refusal::Conflict(format!("{key:?} is a held lock, which no undo changes")));
+        return Err(Refusal::Conflict(format!(
+            "{key:?} is a held lock, which no undo changes"
+        )));
     }
     if let Some(last) = last {
         rules::allow_undo_of_last(tables, target, &last, &differences)?;

@@ -4,7 +4,10 @@
 pub fn key_complaint(sent: &[u8]) -> Option<&'static str> {
     if sent.starts_with(b" ") || sent.ends_with(b" ") {
         Some(KEY_BLANKS)
-    } else if sent.split(|byte| *byte == b'/').any(|segment| segment == b"..") {
+    } else if sent
+        .split(|byte| *byte == b'/')
+        .any(|segment| segment == b"..")
+    {
         Some(KEY_PARENTS)
     } else {
         None

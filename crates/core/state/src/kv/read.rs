@@ -47,8 +47,11 @@ impl KvQuery {
             KvQuery::Get(key) => vec![Topic::KvKey(key.clone())],
             KvQuery::List(prefix) | KvQuery::Keys { prefix, .. } => {
                 let is_empty = tables.under(prefix).next().is_none();
-                let start =
-                    if is_empty { tables.shared_with_neighbours(prefix) } else { prefix.clone() };
+                let start = if is_empty {
+                    tables.shared_with_neighbours(prefix)
+                } else {
+                    prefix.clone()
+                };
                 vec![Topic::KvPrefix(start)]
             }
         }
@@ -92,7 +95,11 @@ pub(crate) fn answer(
 
 /// The index of a list of the keys with a prefix. This visits them all.
 pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
-    prefix_index(tables, prefix, tables.scan(prefix).map(|row| row.modify_index).max())
+    prefix_index(
+        tables,
+        prefix,
+        tables.scan(prefix).map(|row| row.modify_index).max(),
+    )
 }
 
 /// The index of the newest change under the prefix, deletions included. The empty prefix has the
@@ -108,7 +115,9 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
     let mut index = newest.unwrap_or_default().max(tables.floor);
     for tombstone in tables.tombstones_under(prefix) {
         let prefix_bytes = prefix.as_bytes().len();
-        is_known |= tombstone.tree_bytes.is_none_or(|tree| tree as usize >= prefix_bytes);
+        is_known |= tombstone
+            .tree_bytes
+            .is_none_or(|tree| tree as usize >= prefix_bytes);
         index = index.max(tombstone.index);
     }
     if is_known { index } else { tables.index }
@@ -136,8 +145,13 @@ fn cut<'a>(name: &'a [u8], prefix_len: usize, separator: &[u8]) -> &'a [u8] {
         return name;
     }
     let rest = name.get(prefix_len..).unwrap_or_default();
-    match rest.windows(separator.len()).position(|window| window == separator) {
-        Some(at) => name.get(..prefix_len + at + separator.len()).unwrap_or(name),
+    match rest
+        .windows(separator.len())
+        .position(|window| window == separator)
+    {
+        Some(at) => name
+            .get(..prefix_len + at + separator.len())
+            .unwrap_or(name),
         None => name,
     }
 }

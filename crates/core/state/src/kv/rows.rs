@@ -85,7 +85,10 @@ impl KvRow {
 
     pub fn lock(&self) -> Lock {
         let lock_index = self.attribute(LOCK_INDEX_END).map_or(0, u64::from_ne_bytes);
-        Lock { session: self.session(), lock_index }
+        Lock {
+            session: self.session(),
+            lock_index,
+        }
     }
 
     /// The user's number.
@@ -97,7 +100,10 @@ impl KvRow {
     #[must_use]
     pub(crate) fn without_session(&self) -> KvRow {
         let tenancy = self.full_key().get(..TENANCY_BYTES).unwrap_or_default();
-        let lock = Lock { session: None, ..self.lock() };
+        let lock = Lock {
+            session: None,
+            ..self.lock()
+        };
         KvRow {
             bytes: pack(tenancy, self.key(), self.flags(), lock, self.value()),
             create_index: self.create_index,
@@ -108,7 +114,9 @@ impl KvRow {
 
     /// The session that holds its lock.
     pub fn session(&self) -> Option<SessionId> {
-        self.attribute(SESSION_END).map(Uuid::from_bytes).map(SessionId)
+        self.attribute(SESSION_END)
+            .map(Uuid::from_bytes)
+            .map(SessionId)
     }
 
     /// The row with an empty value.
@@ -125,12 +133,16 @@ impl KvRow {
 
     #[inline]
     fn full_key(&self) -> &[u8] {
-        self.bytes.get(OFFSET_BYTES..self.key_end()).unwrap_or_default()
+        self.bytes
+            .get(OFFSET_BYTES..self.key_end())
+            .unwrap_or_default()
     }
 
     #[inline]
     fn key_end(&self) -> usize {
-        self.bytes.first_chunk().map_or(0, |offset| u32::from_ne_bytes(*offset) as usize)
+        self.bytes
+            .first_chunk()
+            .map_or(0, |offset| u32::from_ne_bytes(*offset) as usize)
     }
 
     /// The attribute that ends at `end`; none if it is left out.
@@ -145,7 +157,8 @@ impl KvRow {
         let Some([length, rest @ ..]) = self.bytes.get(self.key_end()..) else {
             return Default::default();
         };
-        rest.split_at_checked(usize::from(*length)).unwrap_or_default()
+        rest.split_at_checked(usize::from(*length))
+            .unwrap_or_default()
     }
 }
 
@@ -154,8 +167,12 @@ impl KvRow {
 fn pack(tenancy: &[u8], key: &[u8], flags: u64, lock: Lock, value: &[u8]) -> Box<[u8]> {
     let key_end = OFFSET_BYTES + TENANCY_BYTES + key.len();
     let attribute_bytes = match lock {
-        Lock { session: Some(_), .. } => SESSION_END,
-        Lock { lock_index: 1.., .. } => LOCK_INDEX_END,
+        Lock {
+            session: Some(_), ..
+        } => SESSION_END,
+        Lock {
+            lock_index: 1.., ..
+        } => LOCK_INDEX_END,
         _ if flags != 0 => FLAGS_END,
         _ => 0,
     };
@@ -200,7 +217,10 @@ impl<'de> Deserialize<'de> for KvRow {
             Parts::deserialize(deserializer)?;
         let lock = lock.unwrap_or_default();
         let row = KvRow::new(Tenancy::default(), key, value, flags, lock, modify_index);
-        Ok(KvRow { create_index, ..row })
+        Ok(KvRow {
+            create_index,
+            ..row
+        })
     }
 }
 
@@ -316,7 +336,9 @@ impl KvTables {
         }
         let nearest = prefix.as_bytes().get(..shared).unwrap_or_default();
         // Neighbours share at least one byte.
-        Key(prefix.0.slice(..self.shared_outside(nearest, prefix.as_bytes()).max(1)))
+        Key(prefix
+            .0
+            .slice(..self.shared_outside(nearest, prefix.as_bytes()).max(1)))
     }
 
     /// The longest start that `name` shares with a key that does not begin with `start`.
@@ -327,9 +349,19 @@ impl KvTables {
         let end = end_of(start);
         let after = self.rows.starting_at(end.as_slice()).next();
         let shared = |item: &KvItem| {
-            item.0.key().iter().zip(name).take_while(|(one, other)| one == other).count()
+            item.0
+                .key()
+                .iter()
+                .zip(name)
+                .take_while(|(one, other)| one == other)
+                .count()
         };
-        before.into_iter().chain(after).map(shared).max().unwrap_or_default()
+        before
+            .into_iter()
+            .chain(after)
+            .map(shared)
+            .max()
+            .unwrap_or_default()
     }
 
     /// Every tombstone, by key.
@@ -350,7 +382,9 @@ impl KvTables {
     }
 
     pub fn oldest_tombstone(&self) -> Option<(Index, &Key)> {
-        self.tombstones_by_index.get_min().map(|(index, key)| (*index, key))
+        self.tombstones_by_index
+            .get_min()
+            .map(|(index, key)| (*index, key))
     }
 
     pub(crate) fn add_tombstone(&mut self, key: Key, tombstone: Tombstone) {
@@ -361,7 +395,8 @@ impl KvTables {
 
     pub(crate) fn remove_tombstone(&mut self, key: &Key) {
         if let Some(tombstone) = self.tombstones.remove(key) {
-            self.tombstones_by_index.remove(&(tombstone.index, key.clone()));
+            self.tombstones_by_index
+                .remove(&(tombstone.index, key.clone()));
         }
     }
 
@@ -370,7 +405,9 @@ impl KvTables {
     pub(crate) fn reap(&mut self, through: Index, most: u32) {
         for _ in 0..most {
             let oldest = self.tombstones_by_index.get_min().cloned();
-            let Some((index, key)) = oldest.filter(|(index, _)| *index <= through) else { return };
+            let Some((index, key)) = oldest.filter(|(index, _)| *index <= through) else {
+                return;
+            };
             self.remove_tombstone(&key);
             self.floor = self.floor.max(index);
         }

@@ -13,11 +13,18 @@ use crate::ids::{Index, Key};
 use crate::store::{Tables, Writer};
 
 fn set(key: &str, value: &str) -> KvSet {
-    KvSet { key: Key::from(key), value: Bytes::copy_from_slice(value.as_bytes()), flags: 0 }
+    KvSet {
+        key: Key::from(key),
+        value: Bytes::copy_from_slice(value.as_bytes()),
+        flags: 0,
+    }
 }
 
 fn apply(kv: &mut KvTables, command: &KvCommand, index: u64) -> crate::Outcome {
-    let mut tables = Tables { kv: std::mem::take(kv), ..Tables::default() };
+    let mut tables = Tables {
+        kv: std::mem::take(kv),
+        ..Tables::default()
+    };
     let mut writer = Writer::new(&mut tables, Index(index));
     let outcome = write::apply(&mut writer, command);
     *kv = tables.kv;
@@ -59,7 +66,10 @@ fn an_identical_write_changes_nothing() {
     let mut kv = KvTables::default();
     apply(&mut kv, &KvCommand::Set(set("a", "1")), 5);
     apply(&mut kv, &KvCommand::Set(set("a", "1")), 6);
-    assert_eq!(kv.get(&Key::from("a")).map(|row| row.modify_index), Some(Index(5)));
+    assert_eq!(
+        kv.get(&Key::from("a")).map(|row| row.modify_index),
+        Some(Index(5))
+    );
     assert_eq!(kv.index, Index(5));
 }
 
@@ -78,7 +88,10 @@ fn an_unknown_session_releases_no_lock_and_is_no_error() {
     let unlock = KvCommand::Unlock(set("a", "1"), gone.clone());
     assert_eq!(apply(&mut kv, &unlock, 5), crate::Outcome::Flag(false));
     let lock = KvCommand::Lock(set("a", "1"), gone);
-    assert!(matches!(apply(&mut kv, &lock, 6), crate::Outcome::Refused(_)));
+    assert!(matches!(
+        apply(&mut kv, &lock, 6),
+        crate::Outcome::Refused(_)
+    ));
 }
 
 #[test]
@@ -87,8 +100,13 @@ fn names_are_cut_after_the_first_separator_beyond_the_prefix() {
     for (n, key) in ["web/a/b", "web/a/c", "web/host"].iter().enumerate() {
         apply(&mut kv, &KvCommand::Set(set(key, "1")), n as u64 + 1);
     }
-    let query = KvQuery::Keys { prefix: Key::from("web/"), separator: b"/".to_vec() };
-    let (_, KvBody::Keys(keys)) = answer_all(&kv, &query) else { panic!("names were asked for") };
+    let query = KvQuery::Keys {
+        prefix: Key::from("web/"),
+        separator: b"/".to_vec(),
+    };
+    let (_, KvBody::Keys(keys)) = answer_all(&kv, &query) else {
+        panic!("names were asked for")
+    };
     assert_eq!(keys, vec![Key::from("web/a/"), Key::from("web/host")]);
 }
 
@@ -96,7 +114,11 @@ fn names_are_cut_after_the_first_separator_beyond_the_prefix() {
 fn the_names_at_the_top_take_two_visits_for_each_folder() {
     let mut kv = KvTables::default();
     for n in 0..500 {
-        apply(&mut kv, &KvCommand::Set(set(&format!("{}/{n}", n % 5), "1")), n + 1);
+        apply(
+            &mut kv,
+            &KvCommand::Set(set(&format!("{}/{n}", n % 5), "1")),
+            n + 1,
+        );
     }
     let visits = Cell::new(0);
     let names = kv.top_names(|key| {
@@ -108,7 +130,10 @@ fn the_names_at_the_top_take_two_visits_for_each_folder() {
 }
 
 fn short_name(bytes_max: usize) -> impl Strategy<Value = Vec<u8>> {
-    prop::collection::vec(prop::sample::select(vec![0, b'/', b'0', 0xff]), 0..=bytes_max)
+    prop::collection::vec(
+        prop::sample::select(vec![0, b'/', b'0', 0xff]),
+        0..=bytes_max,
+    )
 }
 
 proptest! {
@@ -139,7 +164,11 @@ fn replaced_and_deleted_rows_are_freed() {
     let old = Vec::from_iter(kv.under(&Key::default()).map(Arc::downgrade));
     for n in 0..1000 {
         let set = set(&n.to_string(), "new");
-        let command = if n % 3 == 0 { KvCommand::Delete(set.key) } else { KvCommand::Set(set) };
+        let command = if n % 3 == 0 {
+            KvCommand::Delete(set.key)
+        } else {
+            KvCommand::Set(set)
+        };
         apply(&mut kv, &command, 2);
     }
     assert_eq!(old.iter().filter(|row| row.strong_count() > 0).count(), 0);
@@ -229,9 +258,21 @@ proptest! {
 fn reaping_removes_the_oldest_tombstones_up_to_its_limit() {
     let mut kv = KvTables::default();
     for (key, index) in [("c", 3), ("a", 5), ("b", 4), ("d", 9)] {
-        kv.add_tombstone(Key::from(key), Tombstone { index: Index(index), tree_bytes: None });
+        kv.add_tombstone(
+            Key::from(key),
+            Tombstone {
+                index: Index(index),
+                tree_bytes: None,
+            },
+        );
     }
-    kv.add_tombstone(Key::from("a"), Tombstone { index: Index(6), tree_bytes: None });
+    kv.add_tombstone(
+        Key::from("a"),
+        Tombstone {
+            index: Index(6),
+            tree_bytes: None,
+        },
+    );
     kv.reap(Index(8), 2);
     assert_eq!(kv.floor, Index(4));
     assert_eq!(kv.oldest_tombstone(), Some((Index(6), &Key::from("a"))));

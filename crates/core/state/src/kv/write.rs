@@ -62,7 +62,10 @@ impl KvCommand {
 
     /// True if it only removes keys.
     pub fn only_deletes(&self) -> bool {
-        matches!(self, KvCommand::Delete(_) | KvCommand::DeleteCas(..) | KvCommand::DeleteTree(_))
+        matches!(
+            self,
+            KvCommand::Delete(_) | KvCommand::DeleteCas(..) | KvCommand::DeleteTree(_)
+        )
     }
 }
 
@@ -106,8 +109,12 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
             is_current
         }
         KvCommand::DeleteTree(prefix) => {
-            let keys: Vec<Key> =
-                writer.tables.kv.under(prefix).map(|row| row.key_owned()).collect();
+            let keys: Vec<Key> = writer
+                .tables
+                .kv
+                .under(prefix)
+                .map(|row| row.key_owned())
+                .collect();
             let tree_bytes = u32::try_from(prefix.as_bytes().len()).unwrap_or(u32::MAX);
             for key in keys {
                 delete(writer, &key, Some(tree_bytes));
@@ -120,9 +127,19 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
 
 /// Gives a key the value and the flags of a row, or deletes it, as a client would.
 pub(crate) fn replace(writer: &mut Writer<'_>, key: &Key, row: Option<&KvRow>) {
-    let Some(row) = row else { return delete(writer, key, None) };
+    let Some(row) = row else {
+        return delete(writer, key, None);
+    };
     let value = Bytes::copy_from_slice(row.value());
-    write(writer, &KvSet { key: key.clone(), value, flags: row.flags() }, None);
+    write(
+        writer,
+        &KvSet {
+            key: key.clone(),
+            value,
+            flags: row.flags(),
+        },
+        None,
+    );
 }
 
 fn unknown_session(session: &str) -> Outcome {
@@ -135,13 +152,23 @@ fn unknown_session(session: &str) -> Outcome {
 
 /// False if another session holds the lock.
 fn lock(writer: &mut Writer<'_>, set: &KvSet, session: SessionId) -> bool {
-    let Lock { session: holder, lock_index } = writer.tables.kv.lock(&set.key);
+    let Lock {
+        session: holder,
+        lock_index,
+    } = writer.tables.kv.lock(&set.key);
     let lock_index = match holder {
         Some(holder) if holder == session => lock_index,
         Some(_) => return false,
         None => lock_index + 1,
     };
-    write(writer, set, Some(Lock { session: Some(session), lock_index }));
+    write(
+        writer,
+        set,
+        Some(Lock {
+            session: Some(session),
+            lock_index,
+        }),
+    );
     true
 }
 
@@ -150,17 +177,39 @@ fn unlock(writer: &mut Writer<'_>, set: &KvSet, session: SessionId) -> bool {
     let lock = writer.tables.kv.lock(&set.key);
     let is_holder = lock.session == Some(session);
     if is_holder {
-        write(writer, set, Some(Lock { session: None, ..lock }));
+        write(
+            writer,
+            set,
+            Some(Lock {
+                session: None,
+                ..lock
+            }),
+        );
     }
     is_holder
 }
 
 /// Deletes a key, as part of a tree if the bytes of that tree's prefix are given.
 fn delete(writer: &mut Writer<'_>, key: &Key, tree_bytes: Option<u32>) {
-    let Writer { tables, index, events, keys, .. } = writer;
-    if let Some(row) = tables.kv.remove(key, Tombstone { index: *index, tree_bytes }) {
+    let Writer {
+        tables,
+        index,
+        events,
+        keys,
+        ..
+    } = writer;
+    if let Some(row) = tables.kv.remove(
+        key,
+        Tombstone {
+            index: *index,
+            tree_bytes,
+        },
+    ) {
         keys.push((Some(row), None));
-        events.push(Event::Kv { key: key.clone(), removed: true });
+        events.push(Event::Kv {
+            key: key.clone(),
+            removed: true,
+        });
     }
 }
 
@@ -168,7 +217,10 @@ fn delete(writer: &mut Writer<'_>, key: &Key, tree_bytes: Option<u32>) {
 /// new lock, the holder stays and the lock index becomes zero.
 fn write(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
     let old = writer.tables.kv.get(&set.key);
-    let lock = lock.unwrap_or(Lock { session: old.and_then(|old| old.session()), lock_index: 0 });
+    let lock = lock.unwrap_or(Lock {
+        session: old.and_then(|old| old.session()),
+        lock_index: 0,
+    });
     if old.is_some_and(|old| {
         old.value() == &*set.value && old.flags() == set.flags && old.lock() == lock
     }) {
@@ -176,8 +228,14 @@ fn write(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
     }
     let index = writer.index;
     let create_index = old.map_or(index, |old| old.create_index);
-    let mut row =
-        KvRow::new(Tenancy::default(), set.key.as_bytes(), &set.value, set.flags, lock, index);
+    let mut row = KvRow::new(
+        Tenancy::default(),
+        set.key.as_bytes(),
+        &set.value,
+        set.flags,
+        lock,
+        index,
+    );
     row.create_index = create_index;
     writer.tables.kv.remove_tombstone(&set.key);
     put(writer, &set.key, row);
@@ -187,9 +245,14 @@ fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
     row.modify_index = writer.index;
     row.creation.0.take();
     let row = Arc::new(row);
-    writer.keys.push((writer.tables.kv.put(row.clone()), Some(row)));
+    writer
+        .keys
+        .push((writer.tables.kv.put(row.clone()), Some(row)));
     writer.tables.kv.index = writer.index;
-    writer.events.push(Event::Kv { key: key.clone(), removed: false });
+    writer.events.push(Event::Kv {
+        key: key.clone(),
+        removed: false,
+    });
 }
 
 /// Releases or deletes every key that a session holds, and returns those keys.

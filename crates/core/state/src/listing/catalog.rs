@@ -61,17 +61,30 @@ impl<'a> Listing<'a> {
     pub fn new(tables: &'a CatalogTables, query: &'a ListQuery, rights: &'a RowFilter<'a>) -> Self {
         let mut failing: SortedMap<_, Failing<'a>> = SortedMap::new();
         for (node, row) in tables.failing_checks() {
-            let worst =
-                failing.entry(node).or_default().entry(row.service_id.as_str()).or_insert(row);
+            let worst = failing
+                .entry(node)
+                .or_default()
+                .entry(row.service_id.as_str())
+                .or_insert(row);
             *worst = worse(worst, row);
         }
         let shows_all = rights.shows_whole_catalog();
         let (search, budget) = (Search::new(&query.search), Budget::default());
-        Listing { tables, query, rights, search, budget, failing, shows_all }
+        Listing {
+            tables,
+            query,
+            rights,
+            search,
+            budget,
+            failing,
+            shows_all,
+        }
     }
 
     pub fn services(&self) -> Option<Page<ListedService>> {
-        self.page(self.found_services(), |name, status| self.service(name, status))
+        self.page(self.found_services(), |name, status| {
+            self.service(name, status)
+        })
     }
 
     /// An instance has the worse of its own state and that of its sidecar. Sidecars keep a row of
@@ -79,8 +92,12 @@ impl<'a> Listing<'a> {
     pub fn folded_services(mut self) -> Option<Page<(ListedService, HealthCounts)>> {
         self.add_failing_sidecars();
         let has_mesh = !self.tables.by_connect.is_empty();
-        let found = self.found_services().filter(|found| !(has_mesh && self.is_folded(found.row)));
-        self.page(found, |name, status| (self.service(name, status), self.count_sidecars(name)))
+        let found = self
+            .found_services()
+            .filter(|found| !(has_mesh && self.is_folded(found.row)));
+        self.page(found, |name, status| {
+            (self.service(name, status), self.count_sidecars(name))
+        })
     }
 
     /// Counts the failing check of each sidecar as one of its instance.
@@ -106,8 +123,11 @@ impl<'a> Listing<'a> {
     }
 
     fn is_folded(&self, name: &ServiceName) -> bool {
-        let has_row =
-            |service| self.tables.instances(service).any(|row| !is_sidecar(row) && self.shows(row));
+        let has_row = |service| {
+            self.tables
+                .instances(service)
+                .any(|row| !is_sidecar(row) && self.shows(row))
+        };
         let mut last_found = None;
         self.tables.instances(name).all(|row| {
             let service = &row.proxy_destination;
@@ -126,8 +146,14 @@ impl<'a> Listing<'a> {
         });
         let mut counts = HealthCounts::default();
         for row in sidecars {
-            let of_node = self.failing.get(&row.node.folded()).and_then(|failing| failing.get(""));
-            let own = self.tables.checks_of(&row.node, &row.id).map(|check| &**check);
+            let of_node = self
+                .failing
+                .get(&row.node.folded())
+                .and_then(|failing| failing.get(""));
+            let own = self
+                .tables
+                .checks_of(&row.node, &row.id)
+                .map(|check| &**check);
             let checks = own.chain(of_node.copied()).filter(|check| !is_alias(check));
             counts.add(health(checks.reduce(worse)));
         }
@@ -154,15 +180,27 @@ impl<'a> Listing<'a> {
     }
 
     fn is_searched_service(&self, row: &ServiceRow) -> bool {
-        self.search.accepts([row.service.as_str()].into_iter().chain(tags(row)))
+        self.search
+            .accepts([row.service.as_str()].into_iter().chain(tags(row)))
     }
 
     fn service(&self, name: &ServiceName, status: Health) -> ListedService {
         let instances = || self.listed(Some(name), |row| self.is_searched_service(row));
         let rows: Vec<_> = instances().take(TAGGED_INSTANCES_MAX).collect();
-        let all_tags = rows.iter().flat_map(|row| tags(row).take(TAGS_MAX)).collect_set();
-        let find_problem = || instances().filter_map(|row| self.problem_of(row)).reduce(worse);
-        let problem = if status == Health::Passing { None } else { find_problem() };
+        let all_tags = rows
+            .iter()
+            .flat_map(|row| tags(row).take(TAGS_MAX))
+            .collect_set();
+        let find_problem = || {
+            instances()
+                .filter_map(|row| self.problem_of(row))
+                .reduce(worse)
+        };
+        let problem = if status == Health::Passing {
+            None
+        } else {
+            find_problem()
+        };
         ListedService {
             name: rows.first().map_or(name, |row| &row.service).to_string(),
             status,
@@ -176,8 +214,12 @@ impl<'a> Listing<'a> {
     fn all_services(&self) -> Vec<(&'a ServiceName, Health)> {
         let mut troubled = BTreeSet::new();
         for (node, failing) in &self.failing {
-            let of_node = failing.contains_key("").then(|| self.tables.services_on(node));
-            let checked = failing.keys().filter_map(|id| self.tables.service(node, &(*id).into()));
+            let of_node = failing
+                .contains_key("")
+                .then(|| self.tables.services_on(node));
+            let checked = failing
+                .keys()
+                .filter_map(|id| self.tables.service(node, &(*id).into()));
             let rows = of_node.into_iter().flatten().chain(checked);
             troubled.extend(rows.map(|row| row.service.folded()));
         }
@@ -193,7 +235,11 @@ impl<'a> Listing<'a> {
         let services = self.tables.indexes.service_names().filter_map(|name| {
             let is_troubled = troubled.next_if_eq(&name).is_some();
             let health = || {
-                if is_troubled { self.count(instances(name)).overall() } else { Health::Passing }
+                if is_troubled {
+                    self.count(instances(name)).overall()
+                } else {
+                    Health::Passing
+                }
             };
             (self.shows_all || shows(name)).then(|| (name, health()))
         });
@@ -243,25 +289,43 @@ impl<'a> Listing<'a> {
             address: self.address(row),
             status,
             tags: first_tags(tags(row)),
-            problem: self.problem_of(row).map(|row| self.check(row, TEXT_BYTES_MAX)),
+            problem: self
+                .problem_of(row)
+                .map(|row| self.check(row, TEXT_BYTES_MAX)),
         })
     }
 
     pub fn nodes(&self) -> Option<Page<ListedNode>> {
         let only = self.query.node.as_ref().map(NodeName::folded);
-        let all = only.is_none().then(|| self.tables.nodes.iter()).into_iter().flatten();
+        let all = only
+            .is_none()
+            .then(|| self.tables.nodes.iter())
+            .into_iter()
+            .flatten();
         let one = only.and_then(|only| self.tables.nodes.get_key_value(&only));
         let rows = all.chain(one).filter(|(_, row)| {
             self.rights.shows(Resource::Node, &row.node)
-                && self.search.accepts([row.node.as_str(), &row.id, &row.address])
+                && self
+                    .search
+                    .accepts([row.node.as_str(), &row.id, &row.address])
                 && self.passes(row)
         });
         let found = rows.map(|(name, row)| {
-            let problem = self.failing.get(name).and_then(|failing| failing.get("")).copied();
+            let problem = self
+                .failing
+                .get(name)
+                .and_then(|failing| failing.get(""))
+                .copied();
             let is_exact = self.search.is(name.as_str()) || self.search.is(&row.address);
-            Found { is_exact, health: health(problem), row: (row, problem) }
+            Found {
+                is_exact,
+                health: health(problem),
+                row: (row, problem),
+            }
         });
-        self.page(found, |(row, problem), status| self.node(row, status, problem))
+        self.page(found, |(row, problem), status| {
+            self.node(row, status, problem)
+        })
     }
 
     /// With a service, the checks of its instances and of their nodes.
@@ -271,9 +335,15 @@ impl<'a> Listing<'a> {
         let is_wanted = |node: &NodeName| only.as_ref().is_none_or(|only| only == node);
         let nodes: Option<BTreeSet<_>> = match service {
             Some(service) => {
-                let rows =
-                    self.tables.instances(service).filter(|it| self.rights.shows_instance(it));
-                Some(rows.map(|row| row.node.folded()).filter(is_wanted).collect_set())
+                let rows = self
+                    .tables
+                    .instances(service)
+                    .filter(|it| self.rights.shows_instance(it));
+                Some(
+                    rows.map(|row| row.node.folded())
+                        .filter(is_wanted)
+                        .collect_set(),
+                )
             }
             None => only.clone().map(|only| std::iter::once(only).collect_set()),
         };
@@ -293,7 +363,9 @@ impl<'a> Listing<'a> {
             of_service(row)
                 && (self.shows_all || self.rights.shows_check(row))
                 && (!wants_flapping || row.changes.is_flapping(self.query.now_s))
-                && self.search.accepts([row.id.as_str(), &row.name, &row.output])
+                && self
+                    .search
+                    .accepts([row.id.as_str(), &row.name, &row.output])
                 && self.passes(row)
         });
         let found = rows.map(|row| Found {
@@ -311,8 +383,10 @@ impl<'a> Listing<'a> {
     /// True if every passing row is counted, and none is listed.
     fn only_counts_passing(&self) -> bool {
         use StatusSelection::{Failing, Only};
-        matches!(self.query.status, Some(Failing | Only(Health::Warning | Health::Critical)))
-            && self.shows_all
+        matches!(
+            self.query.status,
+            Some(Failing | Only(Health::Warning | Health::Critical))
+        ) && self.shows_all
             && !self.is_narrowed()
     }
 
@@ -325,7 +399,12 @@ impl<'a> Listing<'a> {
         let (mut total, mut counts) = (0, HealthCounts::default());
         let mut kept_by_rank: SortedMap<(bool, Health), usize> = SortedMap::new();
         let mut rows = Vec::new();
-        for Found { is_exact, health, row } in found {
+        for Found {
+            is_exact,
+            health,
+            row,
+        } in found
+        {
             counts.add(health);
             match self.query.status {
                 Some(StatusSelection::Only(only)) if health != only => continue,
@@ -341,7 +420,9 @@ impl<'a> Listing<'a> {
         }
         rows.order_by_key(|(rank, _)| *rank);
         let first = rows.into_iter().map(|((_, health), row)| (row, health));
-        let page = self.query.page((total, counts), first, |(row, health)| convert(row, health));
+        let page = self
+            .query
+            .page((total, counts), first, |(row, health)| convert(row, health));
         (!self.budget.is_exceeded()).then_some(page)
     }
 
@@ -368,13 +449,23 @@ impl<'a> Listing<'a> {
 
     /// The instances to visit. If the filter requires certain services, all others are skipped.
     fn candidates(&self) -> Section<'a, &'a Arc<ServiceRow>> {
-        let (tables, filter) = (self.tables, self.query.filter.as_ref().filter(|_| self.shows_all));
+        let (tables, filter) = (
+            self.tables,
+            self.query.filter.as_ref().filter(|_| self.shows_all),
+        );
         let Some(names) = filter.and_then(|filter| filter.possible_values(&["Service", "Service"]))
         else {
             return section(tables.all_instances());
         };
-        let names = names.into_iter().map(|name| ServiceName::from(name).folded());
-        section(names.collect_set().into_iter().flat_map(|name| tables.instances(&name)))
+        let names = names
+            .into_iter()
+            .map(|name| ServiceName::from(name).folded());
+        section(
+            names
+                .collect_set()
+                .into_iter()
+                .flat_map(|name| tables.instances(&name)),
+        )
     }
 
     /// The instances on a node, by service and id.
@@ -387,11 +478,17 @@ impl<'a> Listing<'a> {
     /// Its own check comes first: maintenance of its node must not hide that it fails.
     fn problem_of(&self, ServiceRow { node, id, .. }: &ServiceRow) -> Option<&'a CheckRow> {
         let failing = self.failing.get(&node.folded())?;
-        [id.as_str(), ""].into_iter().filter_map(|id| failing.get(id).copied()).reduce(worse)
+        [id.as_str(), ""]
+            .into_iter()
+            .filter_map(|id| failing.get(id).copied())
+            .reduce(worse)
     }
 
     fn passes(&self, row: &impl Serialize) -> bool {
-        self.query.filter.as_ref().is_none_or(|filter| filter.matches(row, &self.budget))
+        self.query
+            .filter
+            .as_ref()
+            .is_none_or(|filter| filter.matches(row, &self.budget))
     }
 
     fn instance_passes(&self, row: &'a Arc<ServiceRow>) -> bool {
@@ -405,7 +502,14 @@ impl<'a> Listing<'a> {
 
     fn address(&self, row: &ServiceRow) -> String {
         let of_node = || self.tables.node(&row.node).map_or("", |node| &node.address);
-        match (if row.address.is_empty() { of_node() } else { &row.address }, row.port) {
+        match (
+            if row.address.is_empty() {
+                of_node()
+            } else {
+                &row.address
+            },
+            row.port,
+        ) {
             (host, 0) => host.to_owned(),
             (host, port) => host_and_port(host, port),
         }
@@ -433,7 +537,11 @@ impl<'a> Listing<'a> {
             service_name: row.service_name.to_string(),
             status: health(Some(row)),
             output: cut(
-                if row.output.is_empty() { &row.notes } else { &row.output },
+                if row.output.is_empty() {
+                    &row.notes
+                } else {
+                    &row.output
+                },
                 output_bytes_max,
             ),
             since: row.changes.since_s(),
@@ -448,7 +556,9 @@ pub(crate) fn health_counts(tables: &CatalogTables) -> BTreeMap<&str, HealthCoun
     let listing = Listing::new(tables, &query, &rights);
     let mut all = BTreeMap::<_, HealthCounts>::new();
     for row in tables.services.iter() {
-        all.entry(row.service.as_str()).or_default().add(health(listing.problem_of(row)));
+        all.entry(row.service.as_str())
+            .or_default()
+            .add(health(listing.problem_of(row)));
     }
     all
 }
@@ -457,11 +567,18 @@ pub(crate) fn health_counts(tables: &CatalogTables) -> BTreeMap<&str, HealthCoun
 pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Option<KnownService> {
     let (mut name, mut instances) = (None, HealthCounts::default());
     for row in Vec::from(rows).iter().filter(|row| row.is_shown(filter)) {
-        let Row::Instance(instance) = row else { continue };
+        let Row::Instance(instance) = row else {
+            continue;
+        };
         name.get_or_insert_with(|| instance.service.service.to_string());
         instances.add(instance_health(instance));
     }
-    Some(KnownService { name: name?, status: instances.overall(), instances, age_ms })
+    Some(KnownService {
+        name: name?,
+        status: instances.overall(),
+        instances,
+        age_ms,
+    })
 }
 
 /// By its own checks and its node's.
@@ -480,15 +597,26 @@ fn health(check: Option<&CheckRow>) -> Health {
 
 /// The first one, unless the other is worse.
 fn worse<'a>(first: &'a CheckRow, other: &'a CheckRow) -> &'a CheckRow {
-    if health(Some(other)) < health(Some(first)) { other } else { first }
+    if health(Some(other)) < health(Some(first)) {
+        other
+    } else {
+        first
+    }
 }
 
 fn tags(row: &ServiceRow) -> impl Iterator<Item = &str> {
-    row.tags.as_deref().unwrap_or_default().iter().map(String::as_str)
+    row.tags
+        .as_deref()
+        .unwrap_or_default()
+        .iter()
+        .map(String::as_str)
 }
 
 fn first_tags<'a>(tags: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    tags.into_iter().take(TAGS_MAX).map(|tag| cut(tag, TEXT_BYTES_MAX)).collect()
+    tags.into_iter()
+        .take(TAGS_MAX)
+        .map(|tag| cut(tag, TEXT_BYTES_MAX))
+        .collect()
 }
 
 fn cut(text: &str, bytes_max: usize) -> String {

@@ -37,8 +37,14 @@ pub(super) fn folder<'a>(
             count(entry, row);
         }
     }
-    let from_here = ListQuery { offset: 0, ..query.clone() };
-    let named = |(name, entry)| ListedKey { key: String::from_utf8_lossy(name).into(), ..entry };
+    let from_here = ListQuery {
+        offset: 0,
+        ..query.clone()
+    };
+    let named = |(name, entry)| ListedKey {
+        key: String::from_utf8_lossy(name).into(),
+        ..entry
+    };
     from_here.page((total, HealthCounts::default()), on_page, named)
 }
 
@@ -60,13 +66,21 @@ pub(super) fn matches<'a>(
             found.push(row);
         }
     }
-    query.page((total, HealthCounts::default()), by_name.into_iter().chain(by_value), |row| {
-        let excerpt = excerpt(row.value(), search.find(row.value()).unwrap_or(0));
-        let key = row.key_owned().to_string();
-        let mut entry = ListedKey { key, excerpt, ..ListedKey::default() };
-        count(&mut entry, row);
-        entry
-    })
+    query.page(
+        (total, HealthCounts::default()),
+        by_name.into_iter().chain(by_value),
+        |row| {
+            let excerpt = excerpt(row.value(), search.find(row.value()).unwrap_or(0));
+            let key = row.key_owned().to_string();
+            let mut entry = ListedKey {
+                key,
+                excerpt,
+                ..ListedKey::default()
+            };
+            count(&mut entry, row);
+            entry
+        },
+    )
 }
 
 fn count(entry: &mut ListedKey, row: &KvRow) {
@@ -77,7 +91,11 @@ fn count(entry: &mut ListedKey, row: &KvRow) {
 
 fn excerpt(value: &[u8], at: usize) -> String {
     let from = at.saturating_sub(EXCERPT_BEFORE_BYTES);
-    let part = value.get(from..value.len().min(from + EXCERPT_BYTES)).unwrap_or_default();
+    let part = value
+        .get(from..value.len().min(from + EXCERPT_BYTES))
+        .unwrap_or_default();
     // The cuts may go through characters.
-    String::from_utf8_lossy(part).trim_matches(char::REPLACEMENT_CHARACTER).to_owned()
+    String::from_utf8_lossy(part)
+        .trim_matches(char::REPLACEMENT_CHARACTER)
+        .to_owned()
 }

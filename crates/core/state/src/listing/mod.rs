@@ -120,7 +120,17 @@ impl ListQuery {
     /// The first page of a whole list.
     pub fn of(list: List) -> ListQuery {
         let (search, filter, status, node, service) = Default::default();
-        ListQuery { list, search, filter, status, node, service, offset: 0, limit: 50, now_s: 0 }
+        ListQuery {
+            list,
+            search,
+            filter,
+            status,
+            node,
+            service,
+            offset: 0,
+            limit: 50,
+            now_s: 0,
+        }
     }
 
     pub fn source(&self) -> ListSource {
@@ -144,12 +154,20 @@ impl ListQuery {
         convert: impl FnMut(T) -> R,
     ) -> Page<R> {
         let mut bytes = 0;
-        let rows = first.into_iter().take(self.end()).skip(self.offset).map(convert);
+        let rows = first
+            .into_iter()
+            .take(self.end())
+            .skip(self.offset)
+            .map(convert);
         let rows = rows.take_while(|row| {
             let has_room = bytes < PAGE_BYTES_MAX;
             bytes += encoded_bytes(row);
             has_room
         });
-        Page { total, counts, rows: rows.collect() }
+        Page {
+            total,
+            counts,
+            rows: rows.collect(),
+        }
     }
 }

@@ -7,8 +7,12 @@ use crate::store::Tables;
 /// None if the filter takes too many steps.
 pub(crate) fn answer(tables: &Tables, query: &ListQuery, rights: &RowFilter<'_>) -> Option<Listed> {
     let listing = || catalog::Listing::new(&tables.catalog, query, rights);
-    let keys_below =
-        |prefix| tables.kv.scan(prefix).filter(|row| rights.shows(Resource::Key, row.key()));
+    let keys_below = |prefix| {
+        tables
+            .kv
+            .scan(prefix)
+            .filter(|row| rights.shows(Resource::Key, row.key()))
+    };
     Some(match &query.list {
         List::Services => Listed::Services(listing().services()?),
         List::FoldedServices => Listed::FoldedServices(listing().folded_services()?),

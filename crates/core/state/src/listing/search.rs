@@ -13,7 +13,10 @@ pub(super) struct Search {
 impl Search {
     pub fn new(text: &str) -> Search {
         let finder = Finder::new(&text.to_ascii_lowercase()).into_owned();
-        Search { finder, lowered: RefCell::default() }
+        Search {
+            finder,
+            lowered: RefCell::default(),
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -35,6 +38,9 @@ impl Search {
 
     /// True if one of the texts matches, or if nothing is searched.
     pub fn accepts<'a>(&self, texts: impl IntoIterator<Item = &'a str>) -> bool {
-        self.is_empty() || texts.into_iter().any(|text| self.find(text.as_bytes()).is_some())
+        self.is_empty()
+            || texts
+                .into_iter()
+                .any(|text| self.find(text.as_bytes()).is_some())
     }
 }

@@ -16,7 +16,11 @@ impl<T> Sidecars<T> {
     pub fn new<'a>(rows: impl IntoIterator<Item = (&'a ServiceRow, T)>) -> Self {
         let mut all = SortedMap::<_, Vec<T>>::new();
         for (row, value) in rows.into_iter().filter(|(row, _)| is_sidecar(row)) {
-            let id = row.other.read::<SidecarFields>().proxy.destination_service_id;
+            let id = row
+                .other
+                .read::<SidecarFields>()
+                .proxy
+                .destination_service_id;
             let served = (row.node.folded(), row.proxy_destination.folded(), id.into());
             all.entry(served).or_default().push(value);
         }
@@ -39,8 +43,15 @@ impl<T> Sidecars<T> {
 
     /// The values of the sidecars of an instance.
     pub fn of(&self, instance: &ServiceRow) -> impl Iterator<Item = &T> + use<'_, T> {
-        let named = |id| self.0.get(&(instance.node.folded(), instance.service.folded(), id));
-        [instance.id.clone(), ServiceId::default()].map(named).into_iter().flatten().flatten()
+        let named = |id| {
+            self.0
+                .get(&(instance.node.folded(), instance.service.folded(), id))
+        };
+        [instance.id.clone(), ServiceId::default()]
+            .map(named)
+            .into_iter()
+            .flatten()
+            .flatten()
     }
 }
 

@@ -31,8 +31,11 @@ pub(crate) fn admit(
         PreparedCommand::Delete(_) => None,
     };
     let old = replaced(&tables.prepared, command);
-    let rows = new.into_iter().chain(old.iter().flatten().map(|row| &***row));
-    rows.filter_map(|row| row.need(Access::Write)).try_for_each(|need| rights.require(need))?;
+    let rows = new
+        .into_iter()
+        .chain(old.iter().flatten().map(|row| &***row));
+    rows.filter_map(|row| row.need(Access::Write))
+        .try_for_each(|need| rights.require(need))?;
     let checked = old.and_then(|old| {
         let Some(row) = new else { return Ok(()) };
         let query = row.query();
@@ -64,7 +67,9 @@ pub fn complaint(row: &PreparedRow) -> Option<String> {
     if !row.is_template {
         return None;
     }
-    template::render(&query, "").err().map(|why| why.to_string())
+    template::render(&query, "")
+        .err()
+        .map(|why| why.to_string())
 }
 
 fn validate(query: &PreparedQuery) -> Result<(), DefinitionError> {
@@ -81,7 +86,10 @@ fn validate(query: &PreparedQuery) -> Result<(), DefinitionError> {
     let ttl = &query.dns.ttl;
     match ttl.parse() {
         Ok(GoDuration(nanos)) if nanos < 0 => Err(DefinitionError::NegativeTtl { nanos }),
-        Err(why) if !ttl.is_empty() => Err(DefinitionError::InvalidTtl { ttl: ttl.clone(), why }),
+        Err(why) if !ttl.is_empty() => Err(DefinitionError::InvalidTtl {
+            ttl: ttl.clone(),
+            why,
+        }),
         _ => Ok(()),
     }
 }
@@ -89,7 +97,10 @@ fn validate(query: &PreparedQuery) -> Result<(), DefinitionError> {
 fn validate_service(query: &ServiceQuery) -> Result<(), DefinitionError> {
     let (failover, nearest) = (&query.failover, query.failover.nearest_n);
     let targets = failover.targets.as_deref().unwrap_or_default();
-    let has_list = failover.datacenters.as_ref().is_some_and(|names| !names.is_empty());
+    let has_list = failover
+        .datacenters
+        .as_ref()
+        .is_some_and(|names| !names.is_empty());
     Err(if query.service.is_empty() {
         DefinitionError::NoService
     } else if nearest < 0 {

@@ -71,7 +71,10 @@ pub(super) enum DefinitionError {
     #[error("DNS TTL '{nanos}', must be >=0")]
     NegativeTtl { nanos: i64 },
     #[error("Bad DNS TTL '{ttl}': {why}")]
-    InvalidTtl { ttl: String, why: ParseDurationError },
+    InvalidTtl {
+        ttl: String,
+        why: ParseDurationError,
+    },
     #[error("Must provide a Service name to query")]
     NoService,
     #[error("Bad NearestN '{0}', must be >= 0")]

@@ -78,15 +78,24 @@ impl Execution {
 
 /// True if an instance of the query's service is healthy, and has its tags and metadata.
 pub fn selects(query: &ServiceQuery, instance: &Instance) -> bool {
-    let consumer = Consumer::Dns { only_passing: query.only_passing };
+    let consumer = Consumer::Dns {
+        only_passing: query.only_passing,
+    };
     let is_ignored = |check: &CheckRow| {
-        query.ignore_check_ids.iter().flatten().any(|id| id == check.id.as_str())
+        query
+            .ignore_check_ids
+            .iter()
+            .flatten()
+            .any(|id| id == check.id.as_str())
     };
     let fits_tag = |tag: &String| match tag.strip_prefix('!') {
         Some(tag) => !has_tag(&instance.service, tag),
         None => has_tag(&instance.service, tag),
     };
-    instance.checks.iter().all(|check| !consumer.excludes(&check.status) || is_ignored(check))
+    instance
+        .checks
+        .iter()
+        .all(|check| !consumer.excludes(&check.status) || is_ignored(check))
         && query.tags.iter().flatten().all(fits_tag)
         && has_meta(instance.node.meta.as_ref(), query.node_meta.as_ref())
         && has_meta(instance.service.meta.as_ref(), query.service_meta.as_ref())
@@ -94,7 +103,10 @@ pub fn selects(query: &ServiceQuery, instance: &Instance) -> bool {
 
 fn has_meta(meta: Option<&TextMap>, wanted: Option<&BTreeMap<String, String>>) -> bool {
     let value = |key| meta.and_then(|meta| meta.get(key));
-    wanted.into_iter().flatten().all(|(key, wanted)| value(key) == Some(wanted.as_str()))
+    wanted
+        .into_iter()
+        .flatten()
+        .all(|(key, wanted)| value(key) == Some(wanted.as_str()))
 }
 
 /// Sorts by the round trip from a node. Its own instances come first, also without a coordinate.
@@ -108,17 +120,34 @@ pub fn sort_from(coordinates: &CoordinateTables, node: &NodeName, instances: &mu
 /// nearest first.
 pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<QueryTarget> {
     let failover = &query.failover;
-    let nearest = others.iter().copied().take(usize::try_from(failover.nearest_n).unwrap_or(0));
+    let nearest = others
+        .iter()
+        .copied()
+        .take(usize::try_from(failover.nearest_n).unwrap_or(0));
     let listed = failover.datacenters.iter().flatten().map(String::as_str);
-    let targets = failover.targets.iter().flatten().map(|it| (&*it.datacenter, &*it.service));
-    let mut order = vec![QueryTarget { datacenter: home.into(), service: query.service.clone() }];
+    let targets = failover
+        .targets
+        .iter()
+        .flatten()
+        .map(|it| (&*it.datacenter, &*it.service));
+    let mut order = vec![QueryTarget {
+        datacenter: home.into(),
+        service: query.service.clone(),
+    }];
     for (name, service) in nearest.chain(listed).map(|name| (name, "")).chain(targets) {
         let name = if name.is_empty() { home } else { name };
         let mut known = others.iter().copied().chain([home]);
-        let target = known.find(|known| is_same_datacenter(known, name)).map(|name| QueryTarget {
-            datacenter: name.to_owned(),
-            service: if service.is_empty() { &query.service } else { service }.to_owned(),
-        });
+        let target = known
+            .find(|known| is_same_datacenter(known, name))
+            .map(|name| QueryTarget {
+                datacenter: name.to_owned(),
+                service: if service.is_empty() {
+                    &query.service
+                } else {
+                    service
+                }
+                .to_owned(),
+            });
         let new = target.filter(|target| !order.contains(target));
         order.extend(new);
     }

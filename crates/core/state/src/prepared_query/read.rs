@@ -48,7 +48,10 @@ pub(crate) fn answer(
     let row = match read {
         PreparedRead::List => {
             let is_listed = |row: &PreparedRow| {
-                is_management || row.need(Access::Read).is_some_and(|need| filter.allows(need))
+                is_management
+                    || row
+                        .need(Access::Read)
+                        .is_some_and(|need| filter.allows(need))
             };
             let rows = tables.iter().filter(|row| is_listed(row));
             return Ok(rows.map(|row| shown(PreparedRow::clone(row))).collect());
@@ -60,7 +63,11 @@ pub(crate) fn answer(
         PreparedRead::Resolve(name) => tables.resolve(name),
     };
     let row = row.ok_or(PreparedError::NotFound)?;
-    if !is_management && row.need(Access::Read).is_some_and(|need| rights.require(need).is_err()) {
+    if !is_management
+        && row
+            .need(Access::Read)
+            .is_some_and(|need| rights.require(need).is_err())
+    {
         return Err(PreparedError::Denied);
     }
     Ok(vec![shown(match read {
@@ -70,7 +77,9 @@ pub(crate) fn answer(
                 return Err(PreparedError::Invalid(why.to_owned()));
             }
             let query = template::render(&row.query(), name);
-            query.map_err(|why| PreparedError::Invalid(why.to_string()))?.into()
+            query
+                .map_err(|why| PreparedError::Invalid(why.to_string()))?
+                .into()
         }
         _ => PreparedRow::clone(row),
     })])

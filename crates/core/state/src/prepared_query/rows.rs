@@ -43,14 +43,24 @@ impl PreparedRow {
 
     /// The length of all its strings.
     pub(super) fn bytes(&self) -> usize {
-        let texts = [&self.id, &self.name, &self.session, self.token.expose(), &*self.definition];
+        let texts = [
+            &self.id,
+            &self.name,
+            &self.session,
+            self.token.expose(),
+            &*self.definition,
+        ];
         texts.into_iter().map(str::len).sum()
     }
 
     /// The permission for this query. One without a name needs none: its id is the secret.
     pub(super) fn need(&self, access: Access) -> Option<Need<'_>> {
         let need = Resource::Query.need(access, &self.name);
-        if self.name.is_empty() { self.is_template.then(|| need.and_below()) } else { Some(need) }
+        if self.name.is_empty() {
+            self.is_template.then(|| need.and_below())
+        } else {
+            Some(need)
+        }
     }
 
     /// The template that answers every name has an empty one.
@@ -61,16 +71,28 @@ impl PreparedRow {
 
 impl From<PreparedQuery> for PreparedRow {
     fn from(query: PreparedQuery) -> PreparedRow {
-        let PreparedQuery { template, service, dns, .. } = query;
+        let PreparedQuery {
+            template,
+            service,
+            dns,
+            ..
+        } = query;
         let is_template = !template.kind.is_empty();
-        let definition = PreparedQuery { template, service, dns, ..PreparedQuery::default() };
+        let definition = PreparedQuery {
+            template,
+            service,
+            dns,
+            ..PreparedQuery::default()
+        };
         PreparedRow {
             id: query.id.to_lowercase(),
             name: query.name,
             session: query.session,
             token: query.token,
             is_template,
-            definition: serde_json::to_string(&definition).unwrap_or_default().into(),
+            definition: serde_json::to_string(&definition)
+                .unwrap_or_default()
+                .into(),
             create_index: Index(query.create_index),
             modify_index: Index(query.modify_index),
         }
@@ -109,7 +131,9 @@ impl PreparedTables {
 
     /// Another query that has the name of this one.
     pub(crate) fn rival(&self, row: &PreparedRow) -> Option<&Arc<PreparedRow>> {
-        self.by_name.get(&row.name_key()?).filter(|other| other.id != row.id)
+        self.by_name
+            .get(&row.name_key()?)
+            .filter(|other| other.id != row.id)
     }
 
     /// Every query, by id.
@@ -131,18 +155,22 @@ impl PreparedTables {
             self.by_name.insert(name, row.clone());
         }
         if !row.session.is_empty() {
-            self.by_session.insert((row.session.to_lowercase(), row.id.clone()));
+            self.by_session
+                .insert((row.session.to_lowercase(), row.id.clone()));
         }
         self.bytes += row.bytes();
         self.by_id.insert(row.id.clone(), row);
     }
 
     pub(super) fn remove(&mut self, id: &str) {
-        let Some(row) = self.by_id.remove(&id.to_lowercase()) else { return };
+        let Some(row) = self.by_id.remove(&id.to_lowercase()) else {
+            return;
+        };
         self.bytes -= row.bytes();
         if let Some(name) = row.name_key() {
             self.by_name.remove(&name);
         }
-        self.by_session.remove(&(row.session.to_lowercase(), row.id.clone()));
+        self.by_session
+            .remove(&(row.session.to_lowercase(), row.id.clone()));
     }
 }

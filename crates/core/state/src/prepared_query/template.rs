@@ -20,19 +20,30 @@ pub(super) fn render(template: &PreparedQuery, name: &str) -> Result<PreparedQue
         "" => None,
         text => Some(Groups::new(text, name).map_err(bad_regexp)?),
     };
-    let mut variables = Variables { name, prefix: &template.name, groups };
+    let mut variables = Variables {
+        name,
+        prefix: &template.name,
+        groups,
+    };
     let mut query = template.clone();
     for text in strings_of(&mut query.service) {
         *text = variables.fill(text)?;
     }
     if options.remove_empty_tags {
-        query.service.tags.iter_mut().for_each(|tags| tags.retain(|tag| !tag.is_empty()));
+        query
+            .service
+            .tags
+            .iter_mut()
+            .for_each(|tags| tags.retain(|tag| !tag.is_empty()));
     }
     Ok(query)
 }
 
 pub(super) fn count_variables(mut template: PreparedQuery) -> usize {
-    strings_of(&mut template.service).iter().map(|text| text.matches("${").count()).sum()
+    strings_of(&mut template.service)
+        .iter()
+        .map(|text| text.matches("${").count())
+        .sum()
 }
 
 /// The strings that may have variables, in the order of their fields. The keys of maps have none.
@@ -41,7 +52,12 @@ fn strings_of(query: &mut ServiceQuery) -> Vec<&mut String> {
     let ServiceQuery {
         service,
         sameness_group,
-        failover: QueryFailover { nearest_n: _, datacenters, targets },
+        failover:
+            QueryFailover {
+                nearest_n: _,
+                datacenters,
+                targets,
+            },
         only_passing: _,
         ignore_check_ids,
         near,
@@ -53,7 +69,12 @@ fn strings_of(query: &mut ServiceQuery) -> Vec<&mut String> {
     } = query;
     let mut strings = vec![service, sameness_group];
     strings.extend(datacenters.iter_mut().flatten());
-    for FailoverTarget { peer, datacenter, service } in targets.iter_mut().flatten() {
+    for FailoverTarget {
+        peer,
+        datacenter,
+        service,
+    } in targets.iter_mut().flatten()
+    {
         strings.extend([peer, datacenter, service]);
     }
     strings.extend(ignore_check_ids.iter_mut().flatten());
@@ -102,7 +123,9 @@ impl<'a> Variables<'a> {
             _ => {
                 let number = (variable.strip_prefix("match("))
                     .and_then(|rest| rest.strip_suffix(')')?.trim().parse().ok());
-                let Some(number) = number else { return Ok(None) };
+                let Some(number) = number else {
+                    return Ok(None);
+                };
                 let group = self.groups.as_mut().map(|groups| groups.get(number));
                 group.transpose().map_err(bad_regexp)?.unwrap_or_default()
             }
@@ -150,22 +173,33 @@ mod tests {
         PreparedQuery {
             name: "geo-".to_owned(),
             session: VARIABLE.to_owned(),
-            template: QueryTemplate { kind: PREFIX_MATCH.to_owned(), ..QueryTemplate::default() },
+            template: QueryTemplate {
+                kind: PREFIX_MATCH.to_owned(),
+                ..QueryTemplate::default()
+            },
             service,
-            dns: QueryDns { ttl: VARIABLE.to_owned() },
+            dns: QueryDns {
+                ttl: VARIABLE.to_owned(),
+            },
             ..PreparedQuery::default()
         }
     }
 
     #[test]
     fn every_string_of_the_service_is_filled_in_and_nothing_else() {
-        assert_eq!(render(&template_with(VARIABLE), "geo-web"), Ok(template_with("web")));
+        assert_eq!(
+            render(&template_with(VARIABLE), "geo-web"),
+            Ok(template_with("web"))
+        );
     }
 
     #[test]
     fn the_first_field_with_a_mistake_is_reported() {
         let error = render(&template_with("${name"), "geo-web").unwrap_err();
-        assert_eq!(error.to_string(), r#""service-${name" has a ${ without a }"#);
+        assert_eq!(
+            error.to_string(),
+            r#""service-${name" has a ${ without a }"#
+        );
     }
 
     #[test]
@@ -173,6 +207,9 @@ mod tests {
         let mut template = template_with("${match(130)}");
         let groups = Vec::from_iter((1..=130).map(|number| format!("(s{number})")));
         template.template.regexp = format!("^geo-(?:{})$", groups.join("|"));
-        assert_eq!(render(&template, "geo-s130").unwrap().service.service, "service-s130");
+        assert_eq!(
+            render(&template, "geo-s130").unwrap().service.service,
+            "service-s130"
+        );
     }
 }

@@ -37,8 +37,10 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Outco
 
 fn try_apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Result<(), QueryWriteError> {
     let old = replaced(&writer.tables.prepared, command)?;
-    let (create_index, modify_index) =
-        (old.map_or(writer.index, |old| old.create_index), writer.index);
+    let (create_index, modify_index) = (
+        old.map_or(writer.index, |old| old.create_index),
+        writer.index,
+    );
     match command {
         PreparedCommand::Create(row) | PreparedCommand::Update(row) => {
             check_fits(writer.tables, row)?;

@@ -21,9 +21,15 @@ const PURGED: &str = "the error may contain values that are purged or have no hi
 
 /// True if a rollout has ended early, although nobody asked for that.
 pub fn has_failed(rollout: &Rollout) -> bool {
-    let is_asked =
-        |error: &str| [STOPPED_BY_HAND, RESTORED].iter().any(|why| error.starts_with(why));
-    rollout.end.as_ref().is_some_and(|end| !end.error.is_empty() && !is_asked(&end.error))
+    let is_asked = |error: &str| {
+        [STOPPED_BY_HAND, RESTORED]
+            .iter()
+            .any(|why| error.starts_with(why))
+    };
+    rollout
+        .end
+        .as_ref()
+        .is_some_and(|end| !end.error.is_empty() && !is_asked(&end.error))
 }
 
 /// A rollout without the nodes and the error that a caller may not read.
@@ -31,7 +37,9 @@ pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
     let mut shown = rollout.clone();
     if !filter.shows_all(Resource::Node) {
         let steps = &mut Arc::make_mut(&mut shown.plan).steps;
-        steps.iter_mut().for_each(|nodes| nodes.retain(|node| filter.shows(Resource::Node, node)));
+        steps
+            .iter_mut()
+            .for_each(|nodes| nodes.retain(|node| filter.shows(Resource::Node, node)));
     }
     if let Some((node, end)) = failed_node(rollout).zip(shown.end.as_mut())
         && !(filter.shows(Resource::Node, node) && filter.shows_all_of(&scope(rollout)))
@@ -59,7 +67,10 @@ pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
             || tables.history.prefixes_off().any(is_applied);
         if let Some(node) = failed_node(rollout).filter(|_| is_secret) {
             let mut purged = Rollout::clone(rollout);
-            purged.end.iter_mut().for_each(|end| end.error = format!("{node}: {PURGED}"));
+            purged
+                .end
+                .iter_mut()
+                .for_each(|end| end.error = format!("{node}: {PURGED}"));
             tables.pushes.rollouts.insert(*id, Arc::new(purged));
         }
     }
@@ -67,8 +78,13 @@ pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
 
 fn failed_node(rollout: &Rollout) -> Option<&str> {
     let error = &rollout.end.as_ref()?.error;
-    let is_own = [STOPPED_BY_HAND, RESTORED, CONFLICT].iter().any(|own| error.starts_with(own));
-    error.split([':', ' ']).next().filter(|node| !is_own && !node.is_empty())
+    let is_own = [STOPPED_BY_HAND, RESTORED, CONFLICT]
+        .iter()
+        .any(|own| error.starts_with(own));
+    error
+        .split([':', ' '])
+        .next()
+        .filter(|node| !is_own && !node.is_empty())
 }
 
 fn scope(rollout: &Rollout) -> KeyOrPrefix {

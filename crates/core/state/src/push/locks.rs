@@ -13,7 +13,9 @@ use crate::store::Tables;
 
 /// True if a session holds the key, or if the key lists the holders of a semaphore that is in use.
 pub(crate) fn is_held(tables: &Tables, key: &[u8]) -> bool {
-    let Some(row) = tables.kv.find(key) else { return false };
+    let Some(row) = tables.kv.find(key) else {
+        return false;
+    };
     row.session().is_some() || tables.has_lock_rule() && is_semaphore_in_use(tables, row)
 }
 
@@ -25,8 +27,16 @@ fn is_semaphore_in_use(tables: &Tables, row: &KvRow) -> bool {
     else {
         return false;
     };
-    let is_in_folder = |row: &KvRow| !row.key().iter().skip(folder.len()).any(|byte| *byte == b'/');
-    tables.kv.under(&folder.into()).any(|row| row.session().is_some() && is_in_folder(row))
+    let is_in_folder = |row: &KvRow| {
+        !row.key()
+            .iter()
+            .skip(folder.len())
+            .any(|byte| *byte == b'/')
+    };
+    tables
+        .kv
+        .under(&folder.into())
+        .any(|row| row.session().is_some() && is_in_folder(row))
 }
 
 pub(super) fn allows(tables: &Tables, edit: &Edit) -> bool {
@@ -38,5 +48,8 @@ pub(super) fn held_rows<'a>(
     tables: &'a Tables,
     prefix: &Key,
 ) -> impl Iterator<Item = &'a Arc<KvRow>> + use<'a> {
-    tables.kv.under(prefix).filter(|row| tables.has_lock_rule() && is_held(tables, row.key()))
+    tables
+        .kv
+        .under(prefix)
+        .filter(|row| tables.has_lock_rule() && is_held(tables, row.key()))
 }

@@ -19,16 +19,29 @@ pub fn commands(
     let (mut commands, mut offset) = (Vec::new(), 0);
     let (mut part, mut bytes) = (Vec::new(), encoded_bytes(&plan));
     for edit in edits.into_iter().map(Some).chain([None]) {
-        let more = edit.as_ref().map_or_else(|| encoded_bytes(&plan), encoded_bytes);
+        let more = edit
+            .as_ref()
+            .map_or_else(|| encoded_bytes(&plan), encoded_bytes);
         if bytes + more > PART_BYTES && !part.is_empty() {
             let (edits, prefix) = (std::mem::take(&mut part), prefix.clone());
             let next = offset + edits.len() as u64;
-            commands.push(PushCommand::Part { id, prefix, offset, edits });
+            commands.push(PushCommand::Part {
+                id,
+                prefix,
+                offset,
+                edits,
+            });
             (offset, bytes) = (next, 0);
         }
         bytes += more;
         part.extend(edit);
     }
-    commands.push(PushCommand::Finish { id, prefix, staged: offset, edits: part, plan });
+    commands.push(PushCommand::Finish {
+        id,
+        prefix,
+        staged: offset,
+        edits: part,
+        plan,
+    });
     commands
 }

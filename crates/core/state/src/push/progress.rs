@@ -34,7 +34,11 @@ impl HeldReport {
     /// Leaves out what is not about a prefix, or is hidden. An error may show a value. False if
     /// nothing is left.
     pub fn keep(&mut self, prefix: &Key, filter: &RowFilter<'_>) -> bool {
-        let NodeReport { node, syncs, listeners } = &*self.report;
+        let NodeReport {
+            node,
+            syncs,
+            listeners,
+        } = &*self.report;
         let syncs = syncs.iter().filter(|SyncStatus { prefix: own, .. }| {
             let overlaps =
                 own.as_bytes().starts_with(&prefix.0) || prefix.0.starts_with(own.as_ref());
@@ -43,11 +47,17 @@ impl HeldReport {
         let listeners = listeners
             .iter()
             .filter(|it| it.follows(&prefix.0, true) && filter.shows(Resource::Key, &it.key));
-        let (syncs, listeners) =
-            (Vec::from_iter(syncs.cloned()), Vec::from_iter(listeners.cloned()));
+        let (syncs, listeners) = (
+            Vec::from_iter(syncs.cloned()),
+            Vec::from_iter(listeners.cloned()),
+        );
         let is_kept = syncs.len() + listeners.len() > 0 && filter.shows(Resource::Node, node);
         if is_kept {
-            self.report = Arc::new(NodeReport { node: node.clone(), syncs, listeners });
+            self.report = Arc::new(NodeReport {
+                node: node.clone(),
+                syncs,
+                listeners,
+            });
         }
         is_kept
     }
@@ -75,7 +85,13 @@ impl Follower {
         let health = catalog.check(node, &SERF_HEALTH.into());
         let is_down = health.is_some_and(|check| check.status == CheckStatus::Critical);
         let running = pushes.running().map(|rollout| rollout.id).collect();
-        Follower { node: node.clone(), is_down, is_critical: false, prefixes, running }
+        Follower {
+            node: node.clone(),
+            is_down,
+            is_critical: false,
+            prefixes,
+            running,
+        }
     }
 
     pub fn is_hidden(&self) -> bool {
@@ -97,7 +113,11 @@ pub enum Goal {
 impl Goal {
     /// For a push or an undo that wrote so many keys, of which `intact` are still that way.
     pub fn written(Written { index, keys }: Written, intact: u64) -> Goal {
-        if intact < keys { Goal::Replaced(Index(index)) } else { Goal::Index(Index(index)) }
+        if intact < keys {
+            Goal::Replaced(Index(index))
+        } else {
+            Goal::Index(Index(index))
+        }
     }
 }
 
@@ -105,18 +125,28 @@ impl Goal {
 pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> NodeProgress {
     let age_ms = held.map_or(0, |held| held.age_ms);
     let (node, state) = (follower.node.to_string(), NodeState::Current);
-    let mut found = NodeProgress { node, state, age_ms, ..NodeProgress::default() };
+    let mut found = NodeProgress {
+        node,
+        state,
+        age_ms,
+        ..NodeProgress::default()
+    };
     for (prefix, newest) in &follower.prefixes {
         let reaches = |version: &KeysVersion| match goal {
             Goal::Index(index) => {
                 version.index >= index.min(*newest).0
-                    && version.pushes.iter().all(|id| follower.running.contains(&Index(*id)))
+                    && version
+                        .pushes
+                        .iter()
+                        .all(|id| follower.running.contains(&Index(*id)))
             }
             Goal::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             Goal::Rollout(id) => version.pushes.contains(&id.0),
         };
         let syncs = held.iter().flat_map(|held| &held.report.syncs);
-        let mut syncs = syncs.filter(|sync| sync.prefix.as_bytes() == prefix.0).peekable();
+        let mut syncs = syncs
+            .filter(|sync| sync.prefix.as_bytes() == prefix.0)
+            .peekable();
         if syncs.peek().is_none() {
             found.state = found.state.max(NodeState::Silent);
         }
@@ -137,8 +167,10 @@ pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> N
     if follower.is_down && found.state != NodeState::Current {
         (found.state, found.error) = (NodeState::Down, "the node is down".to_owned());
     } else if matches!(goal, Goal::Replaced(_)) && found.state == NodeState::Behind {
-        (found.state, found.error) =
-            (NodeState::Failed, "a later write has replaced the values".to_owned());
+        (found.state, found.error) = (
+            NodeState::Failed,
+            "a later write has replaced the values".to_owned(),
+        );
     } else if found.error.is_empty() && found.state == NodeState::Silent {
         "the leader has no report of it".clone_into(&mut found.error);
     }

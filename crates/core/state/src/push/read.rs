@@ -56,10 +56,17 @@ impl OriginProof {
     fn new(tables: &Tables, prefix: &Key) -> OriginProof {
         let id = tables.system.cluster_id;
         let origin = KeysOrigin {
-            cluster: if id.is_nil() { String::new() } else { id.to_string() },
+            cluster: if id.is_nil() {
+                String::new()
+            } else {
+                id.to_string()
+            },
             start_index: tables.index_min().0,
         };
-        OriginProof { origin, first: tables.kv.under(prefix).next().map(creation) }
+        OriginProof {
+            origin,
+            first: tables.kv.under(prefix).next().map(creation),
+        }
     }
 
     /// Unknown if these rows are from another state.
@@ -100,7 +107,10 @@ impl NodeSteps {
         let mut pushes = Vec::new();
         for (id, edits) in &self.pending {
             // Otherwise the rollout has ended or will fail, or the rows are older than it.
-            if edits.iter().all(|edit| edit.fits(keys.get(edit.row.key()).copied())) {
+            if edits
+                .iter()
+                .all(|edit| edit.fits(keys.get(edit.row.key()).copied()))
+            {
                 pushes.push(id.0);
                 for edit in edits {
                     match edit.after() {
@@ -110,7 +120,13 @@ impl NodeSteps {
                 }
             }
         }
-        Some((KeysVersion { index: index.0, pushes }, keys.into_values().cloned().collect()))
+        Some((
+            KeysVersion {
+                index: index.0,
+                pushes,
+            },
+            keys.into_values().cloned().collect(),
+        ))
     }
 }
 
@@ -121,7 +137,11 @@ pub(crate) fn answer(
 ) -> (Index, PushBody) {
     let (pushes, mut index) = (&tables.pushes, tables.pushes.floor);
     let last_index = |rollout: &Rollout| {
-        rollout.end.as_ref().map(|end| end.index).or(rollout.begun.last().copied())
+        rollout
+            .end
+            .as_ref()
+            .map(|end| end.index)
+            .or(rollout.begun.last().copied())
     };
     let body = match query {
         PushQuery::Rollouts(prefix) => {
@@ -132,17 +152,25 @@ pub(crate) fn answer(
             shows(prefix);
             let found = found.filter(|rollout| shows(&rollout.prefix));
             let found = Vec::from_iter(found.map(|it| Arc::new(errors::filtered(it, filter))));
-            index = found.iter().filter_map(|it| last_index(it)).fold(index, Index::max);
+            index = found
+                .iter()
+                .filter_map(|it| last_index(it))
+                .fold(index, Index::max);
             PushBody::Rollouts(found)
         }
         PushQuery::Steps(prefix, node) => {
             let (mut steps, node) = (NodeSteps::default(), node.folded());
             for rollout in pushes.rollouts.values().filter(|it| it.concerns(&prefix.0)) {
-                let Some(selected_at) = rollout.selected_at(&node) else { continue };
-                let left_at = rollout.written().or(rollout.end.as_ref().map(|end| end.index));
+                let Some(selected_at) = rollout.selected_at(&node) else {
+                    continue;
+                };
+                let left_at = rollout
+                    .written()
+                    .or(rollout.end.as_ref().map(|end| end.index));
                 index = index.max(left_at.unwrap_or(selected_at));
-                steps.keys_index_min =
-                    steps.keys_index_min.max(rollout.written().unwrap_or_default());
+                steps.keys_index_min = steps
+                    .keys_index_min
+                    .max(rollout.written().unwrap_or_default());
                 if left_at.is_none() {
                     let edits = rollout.edits_under(&prefix.0);
                     let edits = edits.filter(|edit| filter.shows(Resource::Key, edit.row.key()));
@@ -180,18 +208,30 @@ fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>)
     let target = KeyOrPrefix::prefix(prefix.clone());
     let keys = last_changes(&target, tables).filter(|(_, index)| *index == written);
     let mut keys: SortedSet<&[u8]> = keys.map(|(key, _)| key).collect();
-    for rollout in tables.pushes.running().filter(|rollout| rollout.id > written) {
-        rollout.edits_under(&prefix.0).for_each(|edit| _ = keys.remove(edit.row.key()));
+    for rollout in tables
+        .pushes
+        .running()
+        .filter(|rollout| rollout.id > written)
+    {
+        rollout
+            .edits_under(&prefix.0)
+            .for_each(|edit| _ = keys.remove(edit.row.key()));
     }
-    keys.into_iter().filter(|key| filter.shows(Resource::Key, key)).count() as u64
+    keys.into_iter()
+        .filter(|key| filter.shows(Resource::Key, key))
+        .count() as u64
 }
 
 fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
     let mut newest: SortedMap<&Key, Index> = SortedMap::new();
-    let critical: SortedSet<_> = critical_checks(&tables.catalog).map(|(node, _)| node).collect();
+    let critical: SortedSet<_> = critical_checks(&tables.catalog)
+        .map(|(node, _)| node)
+        .collect();
     let mut found = Vec::new();
     for (node, all) in tables.pushes.follows.iter() {
-        let Some(row) = tables.catalog.node(node) else { continue };
+        let Some(row) = tables.catalog.node(node) else {
+            continue;
+        };
         let prefixes = all.iter().filter_map(|own| {
             let shared = longer(own, prefix)?;
             let find = || {
@@ -203,7 +243,10 @@ fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
         let prefixes: SortedMap<Key, Index> = prefixes.collect();
         if !prefixes.is_empty() {
             let follower = Follower::new((&tables.catalog, &tables.pushes), &row.node, prefixes);
-            found.push(Follower { is_critical: critical.contains(node), ..follower });
+            found.push(Follower {
+                is_critical: critical.contains(node),
+                ..follower
+            });
         }
     }
     found
@@ -211,5 +254,8 @@ fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
 
 /// The longer of two prefixes, if it begins with the other.
 fn longer<'a>(one: &'a Key, other: &'a Key) -> Option<&'a Key> {
-    [(one, other), (other, one)].into_iter().find(|(a, b)| a.0.starts_with(&b.0)).map(|it| it.0)
+    [(one, other), (other, one)]
+        .into_iter()
+        .find(|(a, b)| a.0.starts_with(&b.0))
+        .map(|it| it.0)
 }

@@ -32,7 +32,8 @@ impl Edit {
 
     /// False if the key has an index other than expected.
     pub(super) fn fits(&self, row: Option<&Arc<KvRow>>) -> bool {
-        self.expected.is_none_or(|index| index == row.map_or(Index(0), |row| row.modify_index))
+        self.expected
+            .is_none_or(|index| index == row.map_or(Index(0), |row| row.modify_index))
     }
 }
 
@@ -96,12 +97,17 @@ impl Rollout {
     /// The index of the step that has added a node, which is in lower case.
     pub(super) fn selected_at(&self, node: &NodeName) -> Option<Index> {
         let mut steps = self.plan.steps.iter().zip(&self.begun);
-        steps.find(|(nodes, _)| nodes.contains(node)).map(|(_, index)| *index)
+        steps
+            .find(|(nodes, _)| nodes.contains(node))
+            .map(|(_, index)| *index)
     }
 
     pub(super) fn edits_under<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Edit> {
         let first = self.edits.partition_point(|edit| edit.row.key() < prefix);
-        self.edits.iter().skip(first).take_while(|edit| edit.row.key().starts_with(prefix))
+        self.edits
+            .iter()
+            .skip(first)
+            .take_while(|edit| edit.row.key().starts_with(prefix))
     }
 
     /// True if it changes a key with this prefix.
@@ -111,7 +117,9 @@ impl Rollout {
 
     /// True if it changes a key of a target.
     pub(super) fn changes(&self, target: &KeyOrPrefix) -> bool {
-        self.edits_under(&target.key.0).next().is_some_and(|edit| target.has(edit.row.key()))
+        self.edits_under(&target.key.0)
+            .next()
+            .is_some_and(|edit| target.has(edit.row.key()))
     }
 
     /// Names one of its keys that somebody else has changed.
@@ -124,26 +132,41 @@ impl Rollout {
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
         let index = self.written().unwrap_or(self.id);
         let follower = |node: &NodeName, fallback: Option<&Key>| {
-            let own = pushes.follows(node).filter(|prefix| self.concerns(&prefix.0));
+            let own = pushes
+                .follows(node)
+                .filter(|prefix| self.concerns(&prefix.0));
             let mut own = own.peekable();
             let fallback = fallback.filter(|_| own.peek().is_none());
-            let prefixes = own.chain(fallback).map(|prefix| (prefix.clone(), index)).collect();
+            let prefixes = own
+                .chain(fallback)
+                .map(|prefix| (prefix.clone(), index))
+                .collect();
             Follower::new((catalog, pushes), node, prefixes)
         };
         if self.written().is_none() {
-            return self.selected().map(|node| follower(node, Some(&self.prefix))).collect();
+            return self
+                .selected()
+                .map(|node| follower(node, Some(&self.prefix)))
+                .collect();
         }
         let others = pushes
             .follows
             .keys()
             .filter(|node| catalog.node(node).is_some() && !self.witnesses.contains_key(*node));
         let was_down = |it: &Follower| {
-            it.is_down && self.critical.contains(&(it.node.clone(), SERF_HEALTH.into()))
+            it.is_down
+                && self
+                    .critical
+                    .contains(&(it.node.clone(), SERF_HEALTH.into()))
         };
         others
             .map(|node| follower(node, None))
             .filter(|it| !it.prefixes.is_empty() && !was_down(it))
-            .chain(self.witnesses.keys().map(|node| follower(node, Some(&self.prefix))))
+            .chain(
+                self.witnesses
+                    .keys()
+                    .map(|node| follower(node, Some(&self.prefix))),
+            )
             .collect()
     }
 
@@ -171,8 +194,13 @@ pub(super) fn conflict<'a>(
     edits: &[Edit],
     row_of: impl Fn(&Key) -> Option<&'a Arc<KvRow>>,
 ) -> Option<String> {
-    let changed = edits.iter().find(|edit| !edit.fits(row_of(&edit.row.key_owned())))?;
-    Some(format!("{CONFLICT} {:?}", changed.row.key_owned().to_string()))
+    let changed = edits
+        .iter()
+        .find(|edit| !edit.fits(row_of(&edit.row.key_owned())))?;
+    Some(format!(
+        "{CONFLICT} {:?}",
+        changed.row.key_owned().to_string()
+    ))
 }
 
 /// The parts of a push that is too large for one entry.
@@ -214,7 +242,9 @@ pub(crate) enum PushRecord {
 
 impl PushTables {
     pub fn running(&self) -> impl Iterator<Item = &Arc<Rollout>> {
-        self.rollouts.values().filter(|rollout| rollout.end.is_none())
+        self.rollouts
+            .values()
+            .filter(|rollout| rollout.end.is_none())
     }
 
     pub(super) fn newest_first(&self) -> impl Iterator<Item = &Arc<Rollout>> {
@@ -223,7 +253,10 @@ impl PushTables {
 
     /// The prefixes of a node, which is in lower case.
     pub fn follows(&self, node: &NodeName) -> impl Iterator<Item = &Key> {
-        self.follows.get(node).into_iter().flat_map(|prefixes| prefixes.iter())
+        self.follows
+            .get(node)
+            .into_iter()
+            .flat_map(|prefixes| prefixes.iter())
     }
 
     pub(crate) fn forget_node(&mut self, node: &NodeName) {
@@ -234,23 +267,42 @@ impl PushTables {
     pub(crate) fn records(&self) -> impl Iterator<Item = PushRecord> {
         use PushRecord as Record;
         let floor = (self.floor.0 > 0).then_some(Record::Floor(self.floor));
-        let follows =
-            self.follows.iter().map(|(node, all)| Record::Follows(node.clone(), all.clone()));
+        let follows = self
+            .follows
+            .iter()
+            .map(|(node, all)| Record::Follows(node.clone(), all.clone()));
         let staged = self.staged.iter().flat_map(|(id, staged)| {
-            let edits = staged.edits.iter().map(|edit| Record::StagedEdit(*id, edit.clone()));
-            [Record::Staged(*id, staged.clone())].into_iter().chain(edits)
+            let edits = staged
+                .edits
+                .iter()
+                .map(|edit| Record::StagedEdit(*id, edit.clone()));
+            [Record::Staged(*id, staged.clone())]
+                .into_iter()
+                .chain(edits)
         });
         let rollouts = self.rollouts.iter().flat_map(|(id, rollout)| {
-            let edits = rollout.edits.iter().map(|edit| Record::RolloutEdit(*id, edit.clone()));
+            let edits = rollout
+                .edits
+                .iter()
+                .map(|edit| Record::RolloutEdit(*id, edit.clone()));
             let critical = rollout.critical.iter().cloned();
             let critical = critical.map(|(node, check)| Record::Critical(*id, node, check));
             let witnesses = rollout
                 .witnesses
                 .iter()
                 .map(|(node, all)| Record::Witness(*id, node.clone(), all.clone()));
-            let scope = rollout.scope.clone().map(|prefix| Record::Scope(*id, prefix));
+            let scope = rollout
+                .scope
+                .clone()
+                .map(|prefix| Record::Scope(*id, prefix));
             let head = [Record::Rollout(rollout.clone())];
-            [section(head), section(edits), section(critical), section(witnesses), section(scope)]
+            [
+                section(head),
+                section(edits),
+                section(critical),
+                section(witnesses),
+                section(scope),
+            ]
         });
         let first = [section(floor), section(follows), section(staged)];
         first.into_iter().chain(rollouts).flatten()
@@ -263,23 +315,25 @@ impl PushTables {
             PushRecord::Staged(id, staged) => drop(self.staged.insert(id, staged)),
             PushRecord::Rollout(rollout) => drop(self.rollouts.insert(rollout.id, rollout)),
             PushRecord::StagedEdit(id, edit) => {
-                self.staged.update(&id, |staged| Arc::make_mut(&mut staged.edits).push(edit));
+                self.staged
+                    .update(&id, |staged| Arc::make_mut(&mut staged.edits).push(edit));
             }
             PushRecord::RolloutEdit(id, edit) => {
                 self.change(id, |it| Arc::make_mut(&mut it.edits).push(edit))
             }
-            PushRecord::Critical(id, node, check) => {
-                self.change(id, |it| _ = Arc::make_mut(&mut it.critical).insert((node, check)))
-            }
-            PushRecord::Witness(id, node, all) => {
-                self.change(id, |it| _ = Arc::make_mut(&mut it.witnesses).insert(node, all))
-            }
+            PushRecord::Critical(id, node, check) => self.change(id, |it| {
+                _ = Arc::make_mut(&mut it.critical).insert((node, check))
+            }),
+            PushRecord::Witness(id, node, all) => self.change(id, |it| {
+                _ = Arc::make_mut(&mut it.witnesses).insert(node, all)
+            }),
             PushRecord::Scope(id, prefix) => self.change(id, |it| it.scope = Some(prefix)),
         }
     }
 
     fn change(&mut self, id: Index, change: impl FnOnce(&mut Rollout)) {
-        self.rollouts.update(&id, |rollout| change(Arc::make_mut(rollout)));
+        self.rollouts
+            .update(&id, |rollout| change(Arc::make_mut(rollout)));
     }
 }
 

@@ -33,13 +33,28 @@ const ENDED_MAX: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PushCommand {
     /// The edits from `offset` on of the push with this random id. It may be repeated.
-    Part { id: u64, prefix: Key, offset: u64, edits: Vec<Edit> },
+    Part {
+        id: u64,
+        prefix: Key,
+        offset: u64,
+        edits: Vec<Edit>,
+    },
     /// Writes the `staged` edits of the parts and these, or with a plan begins a rollout of them.
-    Finish { id: u64, prefix: Key, staged: u64, edits: Vec<Edit>, plan: Option<Arc<RolloutPlan>> },
+    Finish {
+        id: u64,
+        prefix: Key,
+        staged: u64,
+        edits: Vec<Edit>,
+        plan: Option<Arc<RolloutPlan>>,
+    },
     /// This step of a rollout, counted from 1, has passed.
     Pass { id: Index, step: u64 },
     /// Undoes the rollout of a prefix; with an id, only that one.
-    Stop { prefix: Key, id: Option<Index>, why: String },
+    Stop {
+        prefix: Key,
+        id: Option<Index>,
+        why: String,
+    },
     /// Sets the prefixes that nodes apply.
     Follow(Vec<(NodeName, BTreeSet<Key>)>),
     /// As `Finish`, unless a key of the prefix has changed after the index `cas`.
@@ -58,15 +73,33 @@ impl PushCommand {
     #[must_use]
     pub fn with_cas(self, cas: Option<Index>) -> PushCommand {
         match (self, cas) {
-            (PushCommand::Finish { id, prefix, staged, edits, plan }, Some(cas)) => {
-                PushCommand::FinishIf { id, prefix, staged, edits, plan, cas }
-            }
+            (
+                PushCommand::Finish {
+                    id,
+                    prefix,
+                    staged,
+                    edits,
+                    plan,
+                },
+                Some(cas),
+            ) => PushCommand::FinishIf {
+                id,
+                prefix,
+                staged,
+                edits,
+                plan,
+                cas,
+            },
             (command, _) => command,
         }
     }
 
     pub fn cas(&self) -> Option<Index> {
-        if let PushCommand::FinishIf { cas, .. } = self { Some(*cas) } else { None }
+        if let PushCommand::FinishIf { cas, .. } = self {
+            Some(*cas)
+        } else {
+            None
+        }
     }
 }
 
@@ -77,11 +110,27 @@ pub(crate) fn apply(
     by: &mut Authorship,
 ) -> Outcome {
     let keys = match command {
-        PushCommand::Part { id, prefix, offset, edits } => {
-            stage(writer.tables, *id, prefix, *offset, edits)
+        PushCommand::Part {
+            id,
+            prefix,
+            offset,
+            edits,
+        } => stage(writer.tables, *id, prefix, *offset, edits),
+        PushCommand::Finish {
+            id,
+            prefix,
+            staged,
+            edits,
+            plan,
         }
-        PushCommand::Finish { id, prefix, staged, edits, plan }
-        | PushCommand::FinishIf { id, prefix, staged, edits, plan, .. } => {
+        | PushCommand::FinishIf {
+            id,
+            prefix,
+            staged,
+            edits,
+            plan,
+            ..
+        } => {
             let all = take_edits(writer.tables, *id, prefix, *staged, edits);
             let allowed = rules::allow_push(writer.tables, prefix, command.cas());
             all.and_then(|edits| {
@@ -108,7 +157,10 @@ pub(crate) fn apply(
                 Ok(stop(writer, rollout, why))
             } else {
                 by.reason.clear();
-                Err(Refusal::Invalid(format!("no push in steps runs for {:?}", prefix.to_string())))
+                Err(Refusal::Invalid(format!(
+                    "no push in steps runs for {:?}",
+                    prefix.to_string()
+                )))
             }
         }
         PushCommand::Follow(nodes) => {
@@ -123,7 +175,10 @@ pub(crate) fn apply(
             Ok(0)
         }
     };
-    let written = |keys| Outcome::Written { index: writer.index, keys: keys as u64 };
+    let written = |keys| Outcome::Written {
+        index: writer.index,
+        keys: keys as u64,
+    };
     keys.map_or_else(Outcome::Refused, written)
 }
 
@@ -151,7 +206,12 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
 pub(crate) fn stop_all(writer: &mut Writer<'_>) {
     let running: Vec<_> = writer.tables.pushes.running().cloned().collect();
     for rollout in running {
-        end(writer, Arc::unwrap_or_clone(rollout), errors::RESTORED.to_owned(), true);
+        end(
+            writer,
+            Arc::unwrap_or_clone(rollout),
+            errors::RESTORED.to_owned(),
+            true,
+        );
     }
 }
 
@@ -178,7 +238,9 @@ fn stage(
     staged.bytes += encoded_bytes(&edits) as u64;
     let bytes = staged.bytes + all.values().map(|other| other.bytes).sum::<u64>();
     if all.len() >= STAGED_MAX || bytes > STAGED_BYTES_MAX {
-        return Err(Refusal::Conflict("too many large pushes are under way".to_owned()));
+        return Err(Refusal::Conflict(
+            "too many large pushes are under way".to_owned(),
+        ));
     }
     Arc::make_mut(&mut staged.edits).extend_from_slice(edits);
     check_size(&staged.edits)?;
@@ -208,7 +270,9 @@ fn take_edits(
     let all = &mut tables.pushes.staged;
     let is_own = all.get(&id).is_some_and(|staged| staged.prefix == *prefix);
     let staged = if is_own { all.remove(&id) } else { None };
-    let mut edits = staged.map(|staged| Arc::unwrap_or_clone(staged.edits)).unwrap_or_default();
+    let mut edits = staged
+        .map(|staged| Arc::unwrap_or_clone(staged.edits))
+        .unwrap_or_default();
     if edits.len() as u64 != count {
         return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
     }
@@ -241,7 +305,10 @@ pub fn check_edits<'a>(
             previous = key;
             continue;
         };
-        return Err(Refusal::Invalid(format!("{:?} {why}", String::from_utf8_lossy(key))));
+        return Err(Refusal::Invalid(format!(
+            "{:?} {why}",
+            String::from_utf8_lossy(key)
+        )));
     }
     if let Some(why) = conflict(&edits, &row_of) {
         return Err(Refusal::Conflict(why));
@@ -257,14 +324,24 @@ pub fn check_edits<'a>(
 /// Returns the edits that undo it.
 fn write(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
     // A rollout may have begun before the cluster had the rule.
-    let edits: Vec<&Edit> =
-        edits.iter().filter(|edit| locks::allows(writer.tables, edit)).collect();
+    let edits: Vec<&Edit> = edits
+        .iter()
+        .filter(|edit| locks::allows(writer.tables, edit))
+        .collect();
     let undo = |edit: &Edit| {
         let key = edit.row.key_owned();
         let before = writer.tables.kv.get(&key).cloned();
         kv::replace(writer, &key, edit.after().map(Arc::as_ref));
-        let expected = Some(if edit.is_delete { Index(0) } else { writer.index });
-        Edit { is_delete: before.is_none(), row: before.unwrap_or(edit.row.clone()), expected }
+        let expected = Some(if edit.is_delete {
+            Index(0)
+        } else {
+            writer.index
+        });
+        Edit {
+            is_delete: before.is_none(),
+            row: before.unwrap_or(edit.row.clone()),
+            expected,
+        }
     };
     edits.into_iter().map(undo).collect()
 }
@@ -276,16 +353,25 @@ fn begin(
     plan: &Arc<RolloutPlan>,
     by: &Authorship,
 ) -> Result<usize, Refusal> {
-    let Tables { pushes, catalog, system, .. } = &*writer.tables;
+    let Tables {
+        pushes,
+        catalog,
+        system,
+        ..
+    } = &*writer.tables;
     let overlaps = |other: &&Arc<Rollout>| {
         other.prefix.0.starts_with(&prefix.0) || prefix.0.starts_with(&other.prefix.0)
     };
     if let Some(other) = pushes.running().find(overlaps) {
         let other = other.prefix.to_string();
-        return Err(Refusal::Conflict(format!("a push in steps runs for {other:?} already")));
+        return Err(Refusal::Conflict(format!(
+            "a push in steps runs for {other:?} already"
+        )));
     }
     if pushes.running().count() >= RUNNING_MAX {
-        return Err(Refusal::Conflict(format!("{RUNNING_MAX} pushes in steps run already")));
+        return Err(Refusal::Conflict(format!(
+            "{RUNNING_MAX} pushes in steps run already"
+        )));
     }
     let critical = critical_checks(catalog).filter(|(node, _)| pushes.follows.contains_key(*node));
     let keys = edits.len();
@@ -298,7 +384,11 @@ fn begin(
         keys: keys as u64,
         begun: Vec::new(),
         end: None,
-        critical: Arc::new(critical.map(|(node, check)| (node.clone(), check.clone())).collect()),
+        critical: Arc::new(
+            critical
+                .map(|(node, check)| (node.clone(), check.clone()))
+                .collect(),
+        ),
         edits: Arc::new(edits),
         witnesses: Arc::default(),
         scope: writer.tables.has_safety_rules().then(|| prefix.clone()),
@@ -343,8 +433,15 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, why: &str) -> usize {
 }
 
 fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: bool) {
-    rollout.end = Some(End { index: writer.index, error, is_undone });
-    let bare = |edit: &Edit| Edit { row: Arc::new(edit.row.without_value()), ..*edit };
+    rollout.end = Some(End {
+        index: writer.index,
+        error,
+        is_undone,
+    });
+    let bare = |edit: &Edit| Edit {
+        row: Arc::new(edit.row.without_value()),
+        ..*edit
+    };
     rollout.edits = Arc::new(rollout.edits.iter().map(bare).collect());
     rollout.critical = Arc::default();
     rollout.witnesses = Arc::default();
@@ -366,10 +463,21 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: 
 
 fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
     if let Some(scope) = &mut rollout.scope {
-        let applied = writer.tables.pushes.follows.values().flat_map(|prefixes| prefixes.iter());
-        let shortest = applied.filter(|prefix| scope.0.starts_with(&prefix.0)).min();
+        let applied = writer
+            .tables
+            .pushes
+            .follows
+            .values()
+            .flat_map(|prefixes| prefixes.iter());
+        let shortest = applied
+            .filter(|prefix| scope.0.starts_with(&prefix.0))
+            .min();
         *scope = shortest.unwrap_or(scope).clone();
     }
-    writer.tables.pushes.rollouts.insert(rollout.id, Arc::new(rollout));
+    writer
+        .tables
+        .pushes
+        .rollouts
+        .insert(rollout.id, Arc::new(rollout));
     writer.events.push(Event::Rollout);
 }

@@ -72,7 +72,11 @@ pub enum Query {
 impl Query {
     /// Frees the memory that only answering needs, while the query waits or is cached.
     pub fn unload(&self) {
-        if let Query::Catalog(catalog::CatalogQuery { filter: Some(filter), .. }) = self {
+        if let Query::Catalog(catalog::CatalogQuery {
+            filter: Some(filter),
+            ..
+        }) = self
+        {
             filter.unload();
         }
     }
@@ -106,7 +110,10 @@ impl Query {
             Query::Coordinate(query) => matches!(query, coordinate::CoordinateQuery::Nodes(_)),
             Query::List(_) | Query::History(_) => true,
             Query::Push(query) => {
-                matches!(**query, push::PushQuery::Followers(_) | push::PushQuery::Held(_))
+                matches!(
+                    **query,
+                    push::PushQuery::Followers(_) | push::PushQuery::Held(_)
+                )
             }
             Query::Prepared(read) => *read == PreparedRead::List,
             Query::Feed(query) => {

@@ -22,18 +22,29 @@ pub struct Risk {
 
 /// Finds the sessions that a write may end. The end of a restore may end any session.
 pub fn at_risk(view: &View, command: &Command) -> Risk {
-    let mut search = Search { view, nodes: BTreeSet::new(), has_unknown_node_id: false };
+    let mut search = Search {
+        view,
+        nodes: BTreeSet::new(),
+        has_unknown_node_id: false,
+    };
     match command {
         Command::Catalog(command) => search.add_catalog_command(command),
         Command::Txn(txn) => txn.ops.iter().for_each(|op| search.add_operation(op)),
         Command::Backup(BackupCommand::Finish { .. }) => {
             let sessions = view.sessions().iter().map(|row| row.id).collect();
-            return Risk { sessions, has_unknown_node_id: false };
+            return Risk {
+                sessions,
+                has_unknown_node_id: false,
+            };
         }
         _ => {}
     }
     Risk {
-        sessions: search.nodes.iter().flat_map(|node| view.sessions().of_node(node)).collect(),
+        sessions: search
+            .nodes
+            .iter()
+            .flat_map(|node| view.sessions().of_node(node))
+            .collect(),
         has_unknown_node_id: search.has_unknown_node_id,
     }
 }

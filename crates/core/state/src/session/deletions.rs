@@ -74,7 +74,12 @@ impl RecentDeletions {
         let bytes = ITEM_BYTES * (1 + nodes.len() + deletions.len())
             + keys.map(|key| ITEM_BYTES + key.0.len()).sum::<usize>();
         self.bytes += bytes;
-        self.entries.push_back(Arc::new(EntryDeletions { index, nodes, deletions, bytes }));
+        self.entries.push_back(Arc::new(EntryDeletions {
+            index,
+            nodes,
+            deletions,
+            bytes,
+        }));
     }
 
     /// The deletions after an index, oldest first, with the keys that the caller may read.
@@ -85,7 +90,11 @@ impl RecentDeletions {
         filter: &RowFilter<'_>,
     ) -> Vec<SessionDeletion> {
         let mut found = Vec::new();
-        for entry in self.entries.newest_first().take_while(|entry| entry.index > index) {
+        for entry in self
+            .entries
+            .newest_first()
+            .take_while(|entry| entry.index > index)
+        {
             let is_selected = |deletion: &&SessionDeletion| match cause {
                 EndCause::Any => true,
                 EndCause::Session(id) => deletion.session == *id,
@@ -105,11 +114,10 @@ impl RecentDeletions {
 /// The sessions whose end has deleted keys. The event of an end directly follows its keys' events.
 pub(crate) fn deleted_with_sessions(events: &[Event]) -> impl Iterator<Item = (SessionId, &[Key])> {
     events.windows(2).filter_map(|pair| match pair {
-        [Event::Kv { removed: true, .. }, Event::Session { id, released, .. }]
-            if !released.is_empty() =>
-        {
-            Some((*id, released.as_slice()))
-        }
+        [
+            Event::Kv { removed: true, .. },
+            Event::Session { id, released, .. },
+        ] if !released.is_empty() => Some((*id, released.as_slice())),
         _ => None,
     })
 }

@@ -39,9 +39,10 @@ pub(crate) fn answer(
     let rows = match query {
         SessionQuery::Info(id) => tables.get(*id).cloned().into_iter().collect(),
         SessionQuery::None => Vec::new(),
-        SessionQuery::Node(node) => {
-            tables.of_node(node).filter_map(|id| tables.get(id).cloned()).collect()
-        }
+        SessionQuery::Node(node) => tables
+            .of_node(node)
+            .filter_map(|id| tables.get(id).cloned())
+            .collect(),
         SessionQuery::List => tables.iter().cloned().collect(),
     };
     (tables.index, rows)

@@ -87,14 +87,17 @@ impl SessionTables {
         node: &NodeName,
         check: &CheckId,
     ) -> impl Iterator<Item = SessionId> + use<'_> {
-        self.by_check.seconds_of((node.folded(), check.clone())).copied()
+        self.by_check
+            .seconds_of((node.folded(), check.clone()))
+            .copied()
     }
 
     pub(crate) fn put(&mut self, row: Arc<SessionRow>) {
         let node = row.node.folded();
         self.by_node.insert((node.clone(), row.id));
         for check in row.all_checks() {
-            self.by_check.insert(((node.clone(), check.clone()), row.id));
+            self.by_check
+                .insert(((node.clone(), check.clone()), row.id));
         }
         self.rows.insert(row.id, row);
     }
@@ -114,6 +117,9 @@ impl SessionRow {
     /// Every check it depends on.
     pub fn all_checks(&self) -> impl Iterator<Item = &CheckId> {
         let services = self.service_checks.iter().flatten().map(|(id, _)| id);
-        self.checks.iter().chain(self.node_checks.iter().flatten()).chain(services)
+        self.checks
+            .iter()
+            .chain(self.node_checks.iter().flatten())
+            .chain(services)
     }
 }

@@ -21,9 +21,15 @@ pub(crate) struct SavedDelay {
 impl SavedDelays {
     /// Each key with the milliseconds that remain of its delay.
     pub fn remaining(&self, now_ms: u64) -> impl Iterator<Item = (Key, u64)> {
-        self.0.iter().filter_map(move |SavedDelay { end_ms, length_ms, key }| {
-            Some((key.clone(), end_ms.checked_sub(now_ms)?.min(*length_ms)))
-        })
+        self.0.iter().filter_map(
+            move |SavedDelay {
+                      end_ms,
+                      length_ms,
+                      key,
+                  }| {
+                Some((key.clone(), end_ms.checked_sub(now_ms)?.min(*length_ms)))
+            },
+        )
     }
 
     /// True if an entry at this time would drop a delay.
@@ -34,14 +40,28 @@ impl SavedDelays {
     /// Adds the delays that an entry starts, and drops the ones that are over.
     pub(crate) fn record(&mut self, now_ms: u64, events: &[Event]) {
         for event in events {
-            if let Event::Session { released, lock_delay_ms: length_ms @ 1.., .. } = event {
+            if let Event::Session {
+                released,
+                lock_delay_ms: length_ms @ 1..,
+                ..
+            } = event
+            {
                 let (end_ms, length_ms) = (now_ms.saturating_add(*length_ms), *length_ms);
                 for key in released {
-                    self.0.insert(SavedDelay { end_ms, length_ms, key: key.clone() });
+                    self.0.insert(SavedDelay {
+                        end_ms,
+                        length_ms,
+                        key: key.clone(),
+                    });
                 }
             }
         }
-        while let Some(ended) = self.0.first().filter(|delay| delay.end_ms <= now_ms).cloned() {
+        while let Some(ended) = self
+            .0
+            .first()
+            .filter(|delay| delay.end_ms <= now_ms)
+            .cloned()
+        {
             self.0.remove(&ended);
         }
     }
@@ -50,7 +70,10 @@ impl SavedDelays {
         let before = std::mem::take(&mut self.0);
         for delay in before.iter() {
             let end_ms = delay.end_ms.saturating_sub(by_ms);
-            self.0.insert(SavedDelay { end_ms, ..delay.clone() });
+            self.0.insert(SavedDelay {
+                end_ms,
+                ..delay.clone()
+            });
         }
     }
 }

@@ -47,19 +47,34 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SessionCommand) -> Outcom
 }
 
 fn begin(writer: &mut Writer<'_>, create: &SessionCreate) -> Result<(), Refusal> {
-    let Writer { tables, index, events, .. } = writer;
+    let Writer {
+        tables,
+        index,
+        events,
+        ..
+    } = writer;
     if tables.sessions.get(create.id).is_some() {
         return Err(Refusal::SessionExists(create.id));
     }
-    tables.catalog.node(&create.node).ok_or(Refusal::MissingNode)?;
+    tables
+        .catalog
+        .node(&create.node)
+        .ok_or(Refusal::MissingNode)?;
     for check in create.all_checks() {
         let found = tables.catalog.check(&create.node, check);
         let found = found.ok_or_else(|| Refusal::MissingCheck(check.to_string()))?;
         if found.status == CheckStatus::Critical {
-            return Err(Refusal::CheckNotPassing(check.to_string(), "critical".to_owned()));
+            return Err(Refusal::CheckNotPassing(
+                check.to_string(),
+                "critical".to_owned(),
+            ));
         }
     }
-    let row = SessionRow { create_index: *index, modify_index: *index, ..create.clone() };
+    let row = SessionRow {
+        create_index: *index,
+        modify_index: *index,
+        ..create.clone()
+    };
     tables.sessions.put(Arc::new(row));
     tables.sessions.index = *index;
     events.push(begun(create.id));
@@ -68,7 +83,9 @@ fn begin(writer: &mut Writer<'_>, create: &SessionCreate) -> Result<(), Refusal>
 
 /// Ends a session and releases or deletes its keys.
 fn end(writer: &mut Writer<'_>, id: SessionId) {
-    let Some(row) = writer.tables.sessions.remove(id) else { return };
+    let Some(row) = writer.tables.sessions.remove(id) else {
+        return;
+    };
     writer.tables.sessions.index = writer.index;
     let released = kv::release_all(writer, id, row.behavior == Behavior::Delete);
     writer.events.push(ended(&row, released));
@@ -76,12 +93,22 @@ fn end(writer: &mut Writer<'_>, id: SessionId) {
 }
 
 pub(crate) fn begun(id: SessionId) -> Event {
-    Event::Session { id, removed: false, released: Vec::new(), lock_delay_ms: 0 }
+    Event::Session {
+        id,
+        removed: false,
+        released: Vec::new(),
+        lock_delay_ms: 0,
+    }
 }
 
 pub(crate) fn ended(row: &SessionRow, released: Vec<Key>) -> Event {
     let lock_delay_ms = row.lock_delay_ns.min(LOCK_DELAY_NS_MAX).div_ceil(1_000_000);
-    Event::Session { id: row.id, removed: true, released, lock_delay_ms }
+    Event::Session {
+        id: row.id,
+        removed: true,
+        released,
+        lock_delay_ms,
+    }
 }
 
 /// Ends the sessions of a removed node.
@@ -93,7 +120,12 @@ pub(crate) fn end_for_node(writer: &mut Writer<'_>, node: &NodeName) {
 
 /// Ends the sessions that depend on a check that is critical or removed.
 pub(crate) fn end_for_check(writer: &mut Writer<'_>, node: &NodeName, check: &CheckId) {
-    for id in writer.tables.sessions.of_check(node, check).collect::<Vec<_>>() {
+    for id in writer
+        .tables
+        .sessions
+        .of_check(node, check)
+        .collect::<Vec<_>>()
+    {
         end(writer, id);
     }
 }

@@ -64,7 +64,10 @@ pub struct Restore {
 impl Restore {
     /// Begins with an empty state, for records of this format.
     pub fn new(format: DataFormat) -> Restore {
-        Restore { format, ..Restore::default() }
+        Restore {
+            format,
+            ..Restore::default()
+        }
     }
 
     /// Loads the next records; `chunk` holds whole ones.
@@ -112,7 +115,10 @@ impl Restore {
     pub fn finish(self) -> Result<Store, RestoreError> {
         match self.want {
             None => Err(RestoreError::Header),
-            Some(want) if want != self.have => Err(RestoreError::Short { have: self.have, want }),
+            Some(want) if want != self.have => Err(RestoreError::Short {
+                have: self.have,
+                want,
+            }),
             Some(_) => Ok(self.store),
         }
     }
@@ -157,14 +163,21 @@ impl Store {
     pub fn apply(&mut self, entry: &Entry) -> AppliedEntry {
         self.begin_journal();
         let is_kv = matches!(entry.command, Command::Kv(_));
-        let (before, floor) = ((!is_kv).then(|| self.tables.catalog.clone()), self.tables.kv.floor);
-        let is_of_mesh =
-            matches!(entry.command, Command::Entries(_) | Command::Connect(_) | Command::Copies(_));
+        let (before, floor) = (
+            (!is_kv).then(|| self.tables.catalog.clone()),
+            self.tables.kv.floor,
+        );
+        let is_of_mesh = matches!(
+            entry.command,
+            Command::Entries(_) | Command::Connect(_) | Command::Copies(_)
+        );
         let mesh_before = is_of_mesh.then(|| Box::new(self.tables.clone()));
         let (mut applied, keys) = self.run(entry, Answers::Kept);
         if !is_kv {
             let (index, wall_ms) = (applied.index, entry.stamp.wall_ms);
-            self.journal.session_deletions.record(entry.at, index, wall_ms, &applied.events);
+            self.journal
+                .session_deletions
+                .record(entry.at, index, wall_ms, &applied.events);
         }
         let catalogs = before.as_ref().map(|before| [before, &self.tables.catalog]);
         let of_mesh =
@@ -183,7 +196,10 @@ impl Store {
             self.journal.clear(applied.index);
             applied.events.push(Event::JournalTurned);
         }
-        let reaps = matches!(entry.command, Command::System(SystemCommand::ReapOldest { .. }));
+        let reaps = matches!(
+            entry.command,
+            Command::System(SystemCommand::ReapOldest { .. })
+        );
         if reaps || self.tables.kv.floor != floor {
             self.journal.reaped = applied.index;
         }
@@ -195,11 +211,23 @@ impl Store {
     pub fn replay(&mut self, entry: &Entry) -> Vec<Event> {
         let is_remembered = entry.stamp.origin.is_some();
         self.journal = FeedJournal::default();
-        self.run(entry, if is_remembered { Answers::Kept } else { Answers::Counted }).0.events
+        self.run(
+            entry,
+            if is_remembered {
+                Answers::Kept
+            } else {
+                Answers::Counted
+            },
+        )
+        .0
+        .events
     }
 
     fn run(&mut self, entry: &Entry, answers: Answers) -> (AppliedEntry, KeyChanges) {
-        assert!(entry.at > self.at, "entries are applied in order, each once");
+        assert!(
+            entry.at > self.at,
+            "entries are applied in order, each once"
+        );
         self.at = entry.at;
         self.tables.set_time(entry.stamp.wall_ms);
         let index = Index(entry.at.0 + self.tables.system.index_base);
@@ -218,12 +246,22 @@ impl Store {
         record_history(&mut writer, &entry.command, by);
         let Writer { events, keys, .. } = writer;
         if self.tables.has_safety_rules() {
-            self.tables.sessions.lock_delays.record(self.tables.system.running_ms(), &events);
+            self.tables
+                .sessions
+                .lock_delays
+                .record(self.tables.system.running_ms(), &events);
         }
         // Servers of all versions compare this hash, so an entry must keep its outcome and its
         // events, including their number and order. Only a new level may change them.
         self.fold(&(index, &outcome, &events));
-        (AppliedEntry { outcome, index, events }, keys)
+        (
+            AppliedEntry {
+                outcome,
+                index,
+                events,
+            },
+            keys,
+        )
     }
 
     /// Folds the checksum of the next entry's bytes into the chain hash, so that states that differ
@@ -244,7 +282,8 @@ impl Store {
     }
 
     fn begin_journal(&mut self) {
-        self.journal.begin(Index(self.at.0 + self.tables.system.index_base));
+        self.journal
+            .begin(Index(self.at.0 + self.tables.system.index_base));
     }
 
     /// Continues as a new cluster, after a loss of most servers, from a later position. None if no
@@ -264,8 +303,16 @@ impl Store {
 
     /// The state as it is now; it never changes.
     pub fn view(&self) -> View {
-        let tables = Tables { backup: self.tables.backup.for_view(), ..self.tables.clone() };
-        View::new(Arc::new(tables), Arc::new(self.journal.clone()), self.at, self.chain)
+        let tables = Tables {
+            backup: self.tables.backup.for_view(),
+            ..self.tables.clone()
+        };
+        View::new(
+            Arc::new(tables),
+            Arc::new(self.journal.clone()),
+            self.at,
+            self.chain,
+        )
     }
 
     /// The position of the last entry applied.
@@ -319,27 +366,47 @@ fn explain_session_end(mut by: Authorship) -> Authorship {
 
 /// The history begins with the entry that raises the level for it.
 fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
-    let Writer { tables, index, keys, events, .. } = writer;
-    let ages = RowAges::new(tables.system.age_clock.as_ref(), tables.backup.history.restored);
+    let Writer {
+        tables,
+        index,
+        keys,
+        events,
+        ..
+    } = writer;
+    let ages = RowAges::new(
+        tables.system.age_clock.as_ref(),
+        tables.backup.history.restored,
+    );
     if ages.is_some() {
         // The entry may have raised the level, or restored another history.
         tables.history.order_by_index();
     }
     if tables.history.has_begun() {
         let at = (*index, tables.system.stamp_ms);
-        let may_end_session =
-            matches!(command, Command::Session(_) | Command::Catalog(_) | Command::Txn(_));
+        let may_end_session = matches!(
+            command,
+            Command::Session(_) | Command::Catalog(_) | Command::Txn(_)
+        );
         let mut deletions = session::deleted_with_sessions(events).peekable();
         if may_end_session && tables.has_lock_rule() && deletions.peek().is_some() {
             // A transaction may also write other keys.
-            let names: SortedSet<&[u8]> =
-                deletions.flat_map(|(_, keys)| keys).map(Key::as_bytes).collect();
+            let names: SortedSet<&[u8]> = deletions
+                .flat_map(|(_, keys)| keys)
+                .map(Key::as_bytes)
+                .collect();
             let (ended, others): (KeyChanges, KeyChanges) =
                 keys.iter().cloned().partition(|(before, after)| {
-                    before.iter().chain(after).any(|row| names.contains(row.key()))
+                    before
+                        .iter()
+                        .chain(after)
+                        .any(|row| names.contains(row.key()))
                 });
-            tables.history.record(&tables.kv, at, ages, by.clone(), &others);
-            tables.history.record(&tables.kv, at, ages, explain_session_end(by), &ended);
+            tables
+                .history
+                .record(&tables.kv, at, ages, by.clone(), &others);
+            tables
+                .history
+                .record(&tables.kv, at, ages, explain_session_end(by), &ended);
         } else {
             tables.history.record(&tables.kv, at, ages, by, keys);
         }
@@ -347,7 +414,9 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
     } else if tables.system.level >= level::LEVEL_HISTORY {
         tables.history = tables.history.emptied(tables.kv.index);
         if tables.has_safety_rules() {
-            tables.history.turn_off(*index, &history::VAULT_PREFIX.into());
+            tables
+                .history
+                .turn_off(*index, &history::VAULT_PREFIX.into());
         }
     }
 }

@@ -79,6 +79,10 @@ pub(super) fn set(row: &mut Option<AutopilotRow>, set: &AutopilotSet, index: Ind
         return false;
     }
     let create_index = row.as_ref().map_or(index, |row| row.create_index);
-    *row = Some(AutopilotRow { settings: set.settings.clone(), create_index, modify_index: index });
+    *row = Some(AutopilotRow {
+        settings: set.settings.clone(),
+        create_index,
+        modify_index: index,
+    });
     true
 }

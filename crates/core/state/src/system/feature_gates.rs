@@ -58,9 +58,15 @@ pub(super) fn set(
         return None;
     }
     let mut next = row.clone().unwrap_or_default();
-    let setting = |is_enabled: &bool| GateSetting { is_enabled: *is_enabled, source: set.source };
-    next.gates
-        .extend(set.gates.iter().map(|(name, is_enabled)| (name.clone(), setting(is_enabled))));
+    let setting = |is_enabled: &bool| GateSetting {
+        is_enabled: *is_enabled,
+        source: set.source,
+    };
+    next.gates.extend(
+        set.gates
+            .iter()
+            .map(|(name, is_enabled)| (name.clone(), setting(is_enabled))),
+    );
     if row.as_ref().is_some_and(|row| row.gates == next.gates) {
         return Some(false);
     }

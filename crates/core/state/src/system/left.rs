@@ -65,14 +65,28 @@ pub(super) fn leave(
         return left.remove(&raft_id).is_some();
     }
     // Only a new reason of an operator counts for a server that has left already.
-    if known.as_ref().is_some_and(|known| known.reason == reason || reason == LeaveReason::Gone) {
+    if known
+        .as_ref()
+        .is_some_and(|known| known.reason == reason || reason == LeaveReason::Gone)
+    {
         return false;
     }
     let server = servers.get(&raft_id).map(|row| (**row).clone());
-    let Some(server) = server.or(known.map(|known| known.server.clone())) else { return false };
-    left.insert(raft_id, Arc::new(LeftServer { server, reason, since_ms: now_ms }));
+    let Some(server) = server.or(known.map(|known| known.server.clone())) else {
+        return false;
+    };
+    left.insert(
+        raft_id,
+        Arc::new(LeftServer {
+            server,
+            reason,
+            since_ms: now_ms,
+        }),
+    );
     if left.len() > LEFT_SERVERS_MAX {
-        let oldest = left.values().min_by_key(|left| (left.since_ms, left.server.raft_id));
+        let oldest = left
+            .values()
+            .min_by_key(|left| (left.since_ms, left.server.raft_id));
         let oldest = oldest.map(|left| left.server.raft_id);
         oldest.into_iter().for_each(|id| drop(left.remove(&id)));
     }

@@ -72,8 +72,15 @@ pub struct SystemInfo {
 impl SystemInfo {
     /// The servers that have not left, and are not about to.
     pub fn current_servers(&self) -> impl Iterator<Item = &ServerRow> {
-        let has_left = |id| self.left_servers.iter().any(|left| left.server.raft_id == id);
-        self.servers.iter().map(|row| &**row).filter(move |row| !has_left(row.raft_id))
+        let has_left = |id| {
+            self.left_servers
+                .iter()
+                .any(|left| left.server.raft_id == id)
+        };
+        self.servers
+            .iter()
+            .map(|row| &**row)
+            .filter(move |row| !has_left(row.raft_id))
     }
 }
 
@@ -111,14 +118,20 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         SystemCommand::PutServer(row) => put_server(writer.tables, row),
         SystemCommand::RemoveServer(raft_id) => {
             let left = &mut writer.tables.members.left_servers;
-            if left.get(raft_id).is_some_and(|left| left.reason == LeaveReason::Pruned) {
+            if left
+                .get(raft_id)
+                .is_some_and(|left| left.reason == LeaveReason::Pruned)
+            {
                 left.remove(raft_id);
             }
             writer.tables.members.servers.remove(raft_id).is_some()
         }
         SystemCommand::Leave { raft_id, reason } => {
             let now_ms = system.running_ms();
-            let Members { servers, left_servers } = &mut writer.tables.members;
+            let Members {
+                servers,
+                left_servers,
+            } = &mut writer.tables.members;
             left::leave(servers, left_servers, *raft_id, *reason, now_ms)
         }
         SystemCommand::Autopilot(set) => {
@@ -149,16 +162,25 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
 
 /// True if this changes anything.
 fn put_server(tables: &mut Tables, row: &ServerRow) -> bool {
-    let Members { servers, left_servers } = &mut tables.members;
+    let Members {
+        servers,
+        left_servers,
+    } = &mut tables.members;
     let back = left_servers.values().map(|left| &left.server);
     let back = back.filter(|left| left.raft_id == row.raft_id || left.conflicts(row));
     let back: Vec<u64> = back.map(|left| left.raft_id).collect();
-    back.iter().for_each(|raft_id| drop(left_servers.remove(raft_id)));
-    if servers.get(&row.raft_id).is_some_and(|stored| **stored == *row) {
+    back.iter()
+        .for_each(|raft_id| drop(left_servers.remove(raft_id)));
+    if servers
+        .get(&row.raft_id)
+        .is_some_and(|stored| **stored == *row)
+    {
         return !back.is_empty();
     }
-    let earlier =
-        servers.values().filter(|server| server.conflicts(row)).map(|server| server.raft_id);
+    let earlier = servers
+        .values()
+        .filter(|server| server.conflicts(row))
+        .map(|server| server.raft_id);
     for raft_id in earlier.collect::<Vec<u64>>() {
         servers.remove(&raft_id);
     }

@@ -47,6 +47,10 @@ pub(super) fn set(row: &mut Option<ModeRow>, wanted: Mode, index: Index) -> bool
         return false;
     }
     let restored_backup = row.and_then(|row| row.restored_backup);
-    *row = Some(ModeRow { mode, index, restored_backup });
+    *row = Some(ModeRow {
+        mode,
+        index,
+        restored_backup,
+    });
     true
 }

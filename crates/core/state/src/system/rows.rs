@@ -42,7 +42,9 @@ impl ServerRow {
             (self.address == other.address, "address"),
             (self.node_id == other.node_id, "node ID"),
         ];
-        shared.into_iter().find_map(|(is_shared, what)| is_shared.then_some(what))
+        shared
+            .into_iter()
+            .find_map(|(is_shared, what)| is_shared.then_some(what))
     }
 }
 
@@ -89,12 +91,16 @@ impl System {
     /// [`crate::level::LEVEL_EXPIRY`] on it is the running time, which starts at the date when that
     /// level began. Below that level it is the date.
     pub fn running_ms(&self) -> u64 {
-        self.age_clock.as_ref().map_or(self.stamp_ms, AgeClock::now_ms)
+        self.age_clock
+            .as_ref()
+            .map_or(self.stamp_ms, AgeClock::now_ms)
     }
 
     /// The lowest index of any answer.
     pub(crate) fn index_min(&self) -> Index {
-        self.recoveries.last().map_or(Index(1), |recovery| recovery.index)
+        self.recoveries
+            .last()
+            .map_or(Index(1), |recovery| recovery.index)
     }
 }
 

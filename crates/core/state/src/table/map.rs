@@ -100,7 +100,10 @@ impl<K: Stored + Ord, V: Stored> Table<K, V> {
     }
 
     fn lookup(key: &K) -> Lookup<'_> {
-        Lookup { key, compare: |key, entry| downcast::<K>(key).cmp(Self::pair(entry).0) }
+        Lookup {
+            key,
+            compare: |key, entry| downcast::<K>(key).cmp(Self::pair(entry).0),
+        }
     }
 
     fn pair(entry: &Entry) -> (&K, &V) {
@@ -111,7 +114,10 @@ impl<K: Stored + Ord, V: Stored> Table<K, V> {
 
 impl<K, V> Default for Table<K, V> {
     fn default() -> Self {
-        Table { entries: Tree::default(), types: PhantomData }
+        Table {
+            entries: Tree::default(),
+            types: PhantomData,
+        }
     }
 }
 
@@ -190,9 +196,14 @@ impl Equivalent<Entry> for Lookup<'_> {
     }
 }
 
-#[expect(clippy::expect_used, reason = "a table accepts only keys and values of its own types")]
+#[expect(
+    clippy::expect_used,
+    reason = "a table accepts only keys and values of its own types"
+)]
 fn downcast<T: Any>(value: &dyn Any) -> &T {
-    value.downcast_ref().expect("all entries of a table have the same type")
+    value
+        .downcast_ref()
+        .expect("all entries of a table have the same type")
 }
 
 #[cfg(test)]

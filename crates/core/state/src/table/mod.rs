@@ -40,7 +40,8 @@ pub(crate) fn rows_of<A: Clone + Ord, B: Default + Ord, V>(
     first: A,
 ) -> impl Iterator<Item = &V> {
     let rows = table.range::<_, (A, B)>((first.clone(), B::default())..);
-    rows.take_while(move |((key, _), _)| *key == first).map(|(_, row)| row)
+    rows.take_while(move |((key, _), _)| *key == first)
+        .map(|(_, row)| row)
 }
 
 /// The second parts of the pairs that begin with `first`.
@@ -49,7 +50,9 @@ pub(crate) fn seconds_of<A: Clone + Ord, B: Default + Ord>(
     first: A,
 ) -> impl Iterator<Item = &B> {
     let pairs = set.range::<_, (A, B)>((first.clone(), B::default())..);
-    pairs.take_while(move |(key, _)| *key == first).map(|(_, second)| second)
+    pairs
+        .take_while(move |(key, _)| *key == first)
+        .map(|(_, second)| second)
 }
 
 /// An order of rows by some of their fields.
@@ -89,7 +92,9 @@ impl<O: Order> RowSet<O> {
 
     /// Returns the replaced row.
     pub fn insert(&mut self, row: &Arc<O::Row>) -> Option<Arc<O::Row>> {
-        self.0.insert(OrderedRow(row.clone())).map(|OrderedRow(row)| row)
+        self.0
+            .insert(OrderedRow(row.clone()))
+            .map(|OrderedRow(row)| row)
     }
 
     pub fn remove(&mut self, row: &O::Row) {

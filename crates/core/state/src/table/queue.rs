@@ -34,7 +34,10 @@ impl<T: Stored> Queue<T> {
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Queue { items: Table::default(), next_key: 0 }
+        Queue {
+            items: Table::default(),
+            next_key: 0,
+        }
     }
 }
 

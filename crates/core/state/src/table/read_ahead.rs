@@ -38,7 +38,10 @@ mod tests {
             let (rows, reads) = (Vec::from_iter(0..count), Cell::new(0));
             let scan = read_ahead(rows.iter(), |_| reads.set(reads.get() + 1));
             let scan = scan.inspect(|row| {
-                assert_eq!(reads.get(), (*row + 1).next_multiple_of(BATCH_ROWS).min(count));
+                assert_eq!(
+                    reads.get(),
+                    (*row + 1).next_multiple_of(BATCH_ROWS).min(count)
+                );
             });
             assert!(scan.eq(&rows));
         }

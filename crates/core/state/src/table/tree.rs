@@ -61,7 +61,10 @@ impl<T> Tree<T> {
     pub fn iter(&self) -> Iter<'_, T> {
         let mut later = SmallVec::new();
         later.push(slice::from_ref(&self.root).iter());
-        Iter { leaf: [].iter(), later }
+        Iter {
+            leaf: [].iter(),
+            later,
+        }
     }
 
     /// The items, from the highest to the lowest.
@@ -77,7 +80,10 @@ impl<T> Tree<T> {
             let found = search(node.items(), key);
             let Some([child, rest @ ..]) = node.children().get(child_at(found)..) else {
                 let (Ok(at) | Err(at)) = found;
-                return Iter { leaf: node.items().get(at..).unwrap_or_default().iter(), later };
+                return Iter {
+                    leaf: node.items().get(at..).unwrap_or_default().iter(),
+                    later,
+                };
             };
             later.push(rest.iter());
             node = child;
@@ -110,7 +116,10 @@ impl<T: Clone + Ord> Tree<T> {
 
 impl<T> Default for Tree<T> {
     fn default() -> Self {
-        Tree { root: Node::Leaf(Arc::default()), len: 0 }
+        Tree {
+            root: Node::Leaf(Arc::default()),
+            len: 0,
+        }
     }
 }
 
@@ -181,7 +190,10 @@ impl<T> Node<T> {
         if children.is_empty() {
             return Node::Leaf(items.into());
         }
-        Node::Branch(Arc::new(Branch { firsts: items.into(), children: children.into() }))
+        Node::Branch(Arc::new(Branch {
+            firsts: items.into(),
+            children: children.into(),
+        }))
     }
 
     /// The items of a leaf, or the first item of each child.
@@ -208,9 +220,9 @@ impl<T: Clone + Ord> Node<T> {
             (Node::Branch(branch), _) => {
                 Arc::make_mut(branch).change_child(found, |child| child.insert(item))
             }
-            (Node::Leaf(items), Ok(at)) => {
-                Arc::make_mut(items).get_mut(at).map(|old| mem::replace(old, item))
-            }
+            (Node::Leaf(items), Ok(at)) => Arc::make_mut(items)
+                .get_mut(at)
+                .map(|old| mem::replace(old, item)),
             (Node::Leaf(items), Err(at)) => {
                 *items = leaf_with(items, at..at, Some(item));
                 None
@@ -287,7 +299,10 @@ fn regrouped<T: Clone>(nodes: &[Node<T>]) -> Vec<Node<T>> {
     }
     let (left_items, right_items) = items.split_at(items.len().div_ceil(2));
     let (left_children, right_children) = children.split_at(children.len().div_ceil(2));
-    vec![Node::new(left_items, left_children), Node::new(right_items, right_children)]
+    vec![
+        Node::new(left_items, left_children),
+        Node::new(right_items, right_children),
+    ]
 }
 
 fn firsts_of<T: Clone>(nodes: &[Node<T>]) -> Vec<T> {
@@ -304,7 +319,12 @@ fn firsts_of<T: Clone>(nodes: &[Node<T>]) -> Vec<T> {
 fn leaf_with<T: Clone>(all: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T]> {
     let before = all.get(..range.start).unwrap_or_default();
     let after = all.get(range.end..).unwrap_or_default();
-    before.iter().cloned().chain(new).chain(after.iter().cloned()).collect()
+    before
+        .iter()
+        .cloned()
+        .chain(new)
+        .chain(after.iter().cloned())
+        .collect()
 }
 
 /// Copies the `firsts` or the `children` of a branch with `new` in place of a range.
@@ -374,8 +394,14 @@ mod tests {
         let Node::Branch(branch) = node else { return 1 };
         assert!(branch.children.len() >= 2);
         let firsts = branch.children.iter().map(|child| whole(&child.items()[0]));
-        assert_eq!(Vec::from_iter(branch.firsts.iter().map(whole)), Vec::from_iter(firsts));
-        let heights = branch.children.iter().map(|child| check_node(child, NODE_ITEMS_MIN));
+        assert_eq!(
+            Vec::from_iter(branch.firsts.iter().map(whole)),
+            Vec::from_iter(firsts)
+        );
+        let heights = branch
+            .children
+            .iter()
+            .map(|child| check_node(child, NODE_ITEMS_MIN));
         let heights = Vec::from_iter(heights);
         assert!(heights.iter().all(|height| *height == heights[0]));
         heights[0] + 1
@@ -384,12 +410,23 @@ mod tests {
     /// Compares all reads with the model. Those by key start at `key`, and at both ends.
     fn check(tree: &Tree<Item>, model: &BTreeSet<Item>, key: u16) {
         check_node(&tree.root, 0);
-        assert_eq!((tree.len(), tree.is_empty()), (model.len(), model.is_empty()));
+        assert_eq!(
+            (tree.len(), tree.is_empty()),
+            (model.len(), model.is_empty())
+        );
         assert_eq!(tree.first().map(whole), model.first().map(whole));
         assert!(tree.iter().map(whole).eq(model.iter().map(whole)));
-        assert!(tree.descending().map(whole).eq(model.iter().rev().map(whole)));
+        assert!(
+            tree.descending()
+                .map(whole)
+                .eq(model.iter().rev().map(whole))
+        );
         let from = Item { key, version: 0 };
-        assert!(tree.starting_at(&from).map(whole).eq(model.range(from..).map(whole)));
+        assert!(
+            tree.starting_at(&from)
+                .map(whole)
+                .eq(model.range(from..).map(whole))
+        );
         for key in (key..key + 70).chain([0, u16::MAX]) {
             let key = Item { key, version: 0 };
             assert_eq!(tree.get(&key).map(whole), model.get(&key).map(whole));
@@ -456,7 +493,10 @@ mod tests {
         const COUNT: u16 = 1100;
         for stride in [1, COUNT - 1, 37] {
             let keys = (0..COUNT).map(|n| u32::from(n) * u32::from(stride) % u32::from(COUNT));
-            let items = keys.map(|key| Item { key: key.try_into().unwrap(), version: 0 });
+            let items = keys.map(|key| Item {
+                key: key.try_into().unwrap(),
+                version: 0,
+            });
             let mut tree = Tree::default();
             for item in items.clone() {
                 tree.insert(item);

@@ -18,7 +18,11 @@ use crate::store::{Tables, Writer};
 pub(crate) fn apply(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
     let outcome = writer.all_or_nothing(|writer| {
         let outcome = run(writer, ops, answers);
-        if outcome.errors.is_empty() { Ok(outcome) } else { Err(outcome) }
+        if outcome.errors.is_empty() {
+            Ok(outcome)
+        } else {
+            Err(outcome)
+        }
     });
     outcome.unwrap_or_else(|failed| failed)
 }
@@ -31,9 +35,11 @@ pub(crate) fn read(tables: &Tables, ops: &[TxnOp]) -> TxnOutcome {
 
 fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
     let mut outcome = TxnOutcome::default();
-    outcome
-        .errors
-        .extend(ops.iter().enumerate().filter_map(|(n, op)| Some((n, catalog::preflight(op)?))));
+    outcome.errors.extend(
+        ops.iter()
+            .enumerate()
+            .filter_map(|(n, op)| Some((n, catalog::preflight(op)?))),
+    );
     if !outcome.errors.is_empty() {
         return outcome;
     }
@@ -54,11 +60,17 @@ fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
             results.forget_trees();
         }
     }
-    if outcome.errors.is_empty() { results.into_outcome() } else { outcome }
+    if outcome.errors.is_empty() {
+        results.into_outcome()
+    } else {
+        outcome
+    }
 }
 
 fn kv(writer: &mut Writer<'_>, op: &KvOp, results: &mut Results) -> Result<(), OpError> {
-    let KvOp::Write(command) = op else { return read_kv(&writer.tables.kv, op, results) };
+    let KvOp::Write(command) = op else {
+        return read_kv(&writer.tables.kv, op, results);
+    };
     match kv::apply(writer, command) {
         Outcome::Refused(refusal) => Err(refusal.into()),
         Outcome::Flag(false) => Err(unmet(command)),

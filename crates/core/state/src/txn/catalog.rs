@@ -71,7 +71,11 @@ fn service(
     desired: &ServiceRow,
 ) -> Result<Option<TxnResult>, OpError> {
     // Only writes use the name of an instance without an id.
-    let id = if verb == Verb::Get { desired.id.clone() } else { service_id_of(desired) };
+    let id = if verb == Verb::Get {
+        desired.id.clone()
+    } else {
+        service_id_of(desired)
+    };
     let operation = Operation {
         verb,
         name: format!("service {id:?} on node {node:?}"),
@@ -134,7 +138,12 @@ impl<F: Fn(&CatalogTables) -> Option<(Index, TxnResult)>> Operation<F> {
         put: impl FnOnce(&mut Writer<'_>) -> Result<(), Refusal>,
         remove: impl FnOnce(&mut Writer<'_>),
     ) -> Result<Option<TxnResult>, OpError> {
-        let Operation { verb, name, index, find } = self;
+        let Operation {
+            verb,
+            name,
+            index,
+            find,
+        } = self;
         let found = find(&writer.tables.catalog);
         let found_index = found.as_ref().map(|(index, _)| *index);
         match verb {

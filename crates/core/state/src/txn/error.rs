@@ -32,14 +32,22 @@ pub(super) enum OpError {
         "failed index check for key {}, current modify index {} != {}",
         quoted(.key), .current.0, .expected.0
     )]
-    IndexDiffers { key: Key, current: Index, expected: Index },
+    IndexDiffers {
+        key: Key,
+        current: Index,
+        expected: Index,
+    },
     #[error("failed to check session, key {} doesn't exist", quoted(.0))]
     SessionOfMissingKey(Key),
     #[error(
         "failed session check for key {}, current session {current:?} != {expected:?}",
         quoted(.key)
     )]
-    SessionDiffers { key: Key, current: String, expected: String },
+    SessionDiffers {
+        key: Key,
+        current: String,
+        expected: String,
+    },
 
     #[error("{row} doesn't exist")]
     RowMissing { row: String },

@@ -42,7 +42,13 @@ pub(super) struct Results {
 
 impl Results {
     pub fn new(answers: Answers) -> Results {
-        Results { answers, rows: Vec::new(), count: 0, bytes: 0, trees: SortedMap::new() }
+        Results {
+            answers,
+            rows: Vec::new(),
+            count: 0,
+            bytes: 0,
+            trees: SortedMap::new(),
+        }
     }
 
     /// Adds a result.
@@ -95,7 +101,11 @@ impl Results {
     /// The outcome of a transaction without errors.
     pub fn into_outcome(self) -> TxnOutcome {
         let uncollected = self.count - self.rows.len();
-        TxnOutcome { results: self.rows, uncollected, errors: Vec::new() }
+        TxnOutcome {
+            results: self.rows,
+            uncollected,
+            errors: Vec::new(),
+        }
     }
 }
 
@@ -109,9 +119,9 @@ pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
             TxnOp::Kv(KvOp::Get(key) | KvOp::GetOr(MissingKv { key, .. })) => {
                 kv.get(key).map_or(RESULT_BYTES, |row| row_bytes(row))
             }
-            TxnOp::Kv(KvOp::GetTree(prefix)) => {
-                *trees.entry(prefix).or_insert_with(|| tree_size(kv.under(prefix)).1)
-            }
+            TxnOp::Kv(KvOp::GetTree(prefix)) => *trees
+                .entry(prefix)
+                .or_insert_with(|| tree_size(kv.under(prefix)).1),
             _ => RESULT_BYTES,
         };
         if bytes > ANSWER_BYTES_MAX {

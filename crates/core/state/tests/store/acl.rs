@@ -12,8 +12,14 @@ use crate::support::strategies::strings_like;
 fn rule() -> impl Strategy<Value = Rule> {
     let access = prop::sample::select(&[Access::Read, Access::List, Access::Write, Access::Deny]);
     let resource = prop::sample::select(&[Resource::Key, Resource::Node]);
-    (resource, any::<bool>(), strings_like("[ab]{0,3}"), access)
-        .prop_map(|(resource, is_prefix, name, access)| Rule { resource, is_prefix, name, access })
+    (resource, any::<bool>(), strings_like("[ab]{0,3}"), access).prop_map(
+        |(resource, is_prefix, name, access)| Rule {
+            resource,
+            is_prefix,
+            name,
+            access,
+        },
+    )
 }
 
 fn rules() -> impl Strategy<Value = Vec<Rule>> {
@@ -21,15 +27,28 @@ fn rules() -> impl Strategy<Value = Vec<Rule>> {
 }
 
 fn compiled(rules: &[Rule], allows: bool) -> Authorizer {
-    Authorizer::new(&[NamedRules { name: "p".into(), rules: rules.into() }], allows)
+    Authorizer::new(
+        &[NamedRules {
+            name: "p".into(),
+            rules: rules.into(),
+        }],
+        allows,
+    )
 }
 
 /// Each name that a rule can have, and one below it that none has.
 fn names() -> Vec<String> {
     let word = |bits: u8| {
-        format!("{bits:b}").chars().skip(1).map(|bit| if bit == '0' { 'a' } else { 'b' }).collect()
+        format!("{bits:b}")
+            .chars()
+            .skip(1)
+            .map(|bit| if bit == '0' { 'a' } else { 'b' })
+            .collect()
     };
-    (1..16).map(word).flat_map(|name: String| [format!("{name}z"), name]).collect()
+    (1..16)
+        .map(word)
+        .flat_map(|name: String| [format!("{name}z"), name])
+        .collect()
 }
 
 fn covers(rule: &Rule, resource: Resource, name: &str) -> bool {
@@ -71,8 +90,11 @@ proptest! {
 
 #[test]
 fn some_rules_imply_others_and_no_default_allows_acls() {
-    let rules =
-        [Resource::Operator.write(""), Resource::Mesh.read(""), Resource::Service.write("a")];
+    let rules = [
+        Resource::Operator.write(""),
+        Resource::Mesh.read(""),
+        Resource::Service.write("a"),
+    ];
     let authorizer = compiled(&rules.map(Need::rule), false);
     assert!(
         authorizer.allows(Resource::Peering.write(""))
@@ -91,7 +113,11 @@ fn many_keys_count_for_their_folder_and_many_tokens_restart_the_counts() {
     for number in 0..1000 {
         usage.count("a", None, Resource::Key.read(&format!("app/jobs/{number}")));
     }
-    let folder = usage.all().into_iter().find(|used| used.rule.is_prefix).unwrap();
+    let folder = usage
+        .all()
+        .into_iter()
+        .find(|used| used.rule.is_prefix)
+        .unwrap();
     assert_eq!(
         (usage.version(), folder.rule.name.as_str(), folder.count),
         ((0, 65), "app/jobs/", 936)
@@ -106,12 +132,20 @@ fn the_names_at_the_top_leave_out_what_the_caller_may_not_read() {
     for key in ["a/1", "a/2", "a/3", "b/1"] {
         apply(&mut store, Command::Kv(set(key, "1")));
     }
-    let query = Query::Kv(KvQuery::Keys { prefix: Key::default(), separator: b"/".to_vec() });
-    for (denied, expected) in [("a/", &["b/"][..]), ("a/1", &["a/", "b/"]), ("a/3", &["a/", "b/"])]
-    {
+    let query = Query::Kv(KvQuery::Keys {
+        prefix: Key::default(),
+        separator: b"/".to_vec(),
+    });
+    for (denied, expected) in [
+        ("a/", &["b/"][..]),
+        ("a/1", &["a/", "b/"]),
+        ("a/3", &["a/", "b/"]),
+    ] {
         let rights = rights(&[("", Access::Read), (denied, Access::Deny)]);
         let answer = store.view().answer(&query, &rights);
-        let Body::Kv(KvBody::Keys(keys)) = answer.body else { panic!("no names") };
+        let Body::Kv(KvBody::Keys(keys)) = answer.body else {
+            panic!("no names")
+        };
         assert_eq!(Vec::from_iter(keys.iter().map(Key::to_string)), expected);
         assert!(answer.is_filtered);
     }

@@ -25,14 +25,20 @@ struct Cluster {
 
 impl Cluster {
     fn at_level(level: Level) -> Cluster {
-        let mut cluster = Cluster { store: Store::default(), wall_ms: 1_800_000_000_000 };
+        let mut cluster = Cluster {
+            store: Store::default(),
+            wall_ms: 1_800_000_000_000,
+        };
         cluster.run(Command::System(SystemCommand::Level(level)));
         cluster
     }
 
     fn run(&mut self, command: Command) -> Outcome {
         let at = LogIndex(self.store.at().0 + 1);
-        let stamp = Stamp { wall_ms: self.wall_ms, ..Stamp::default() };
+        let stamp = Stamp {
+            wall_ms: self.wall_ms,
+            ..Stamp::default()
+        };
         let outcome = self.store.apply(&Entry { at, stamp, command }).outcome;
         self.store = restored(&self.store);
         outcome
@@ -66,7 +72,11 @@ impl Cluster {
     /// Creates a token that lasts for an hour. All tokens have the same secret.
     fn create_token(&mut self, number: u128) -> Outcome {
         let ttl_ns = HOUR_MS * 1_000_000;
-        let token = TokenDetails { secret: SECRET.into(), ttl_ns, ..TokenDetails::default() };
+        let token = TokenDetails {
+            secret: SECRET.into(),
+            ttl_ns,
+            ..TokenDetails::default()
+        };
         let accessor = uuid::Uuid::from_u128(number << 100).to_string();
         let row = AclRow::new(&accessor, Details::Token(token));
         self.run(Command::Acl(AclCommand::Create(Box::new(row))))
@@ -90,9 +100,15 @@ fn the_history_ages_only_while_the_cluster_runs() {
         cluster.wait(DAY_MS);
         cluster.jump(-error_ms);
         cluster.wait(88 * DAY_MS);
-        assert!(cluster.remembers(before) && cluster.remembers(during), "{error_ms}");
+        assert!(
+            cluster.remembers(before) && cluster.remembers(during),
+            "{error_ms}"
+        );
         cluster.wait(3 * DAY_MS);
-        assert!(!cluster.remembers(before) && !cluster.remembers(during), "{error_ms}");
+        assert!(
+            !cluster.remembers(before) && !cluster.remembers(during),
+            "{error_ms}"
+        );
     }
 }
 
@@ -109,8 +125,14 @@ fn below_the_level_dates_decide_as_on_earlier_servers() {
 fn a_full_history_drops_the_earliest_change_whatever_its_date() {
     for error_ms in [YEAR_MS, -YEAR_MS] {
         let mut cluster = Cluster::at_level(LEVEL_ADDRESSES);
-        let limits = Limits { bytes: 4000, ..Limits::default() };
-        cluster.run(Command::History(HistoryCommand::Limit("".into(), Some(limits))));
+        let limits = Limits {
+            bytes: 4000,
+            ..Limits::default()
+        };
+        cluster.run(Command::History(HistoryCommand::Limit(
+            "".into(),
+            Some(limits),
+        )));
         let value = |digit: &str| digit.repeat(1000);
         let first = cluster.set("a", &value("1"));
         cluster.set("a", &value("2"));
@@ -120,7 +142,10 @@ fn a_full_history_drops_the_earliest_change_whatever_its_date() {
         let recent = cluster.set("b", &value("1"));
         cluster.set("b", &value("2"));
         cluster.set("b", &value("3"));
-        assert!(cluster.remembers(recent) && !cluster.remembers(first), "{error_ms}");
+        assert!(
+            cluster.remembers(recent) && !cluster.remembers(first),
+            "{error_ms}"
+        );
     }
 }
 
@@ -130,12 +155,20 @@ fn a_restored_history_ages_from_the_restore() {
     let index = saved.set("a", "1");
     let last = saved.set("a", "2");
     let mut rows = Vec::new();
-    saved.store.view().backup_rows().for_each(|row| row.put(&mut rows));
+    saved
+        .store
+        .view()
+        .backup_rows()
+        .for_each(|row| row.put(&mut rows));
 
     let mut cluster = Cluster::at_level(LEVEL_EXPIRY);
     (0..10).for_each(|_| cluster.wait(YEAR_MS));
     let bytes = rows.len() as u64;
-    cluster.run(Command::Backup(BackupCommand::Part { id: 1, offset: 0, bytes: rows.into() }));
+    cluster.run(Command::Backup(BackupCommand::Part {
+        id: 1,
+        offset: 0,
+        bytes: rows.into(),
+    }));
     cluster.run(Command::Backup(BackupCommand::Finish {
         id: 1,
         bytes,
@@ -153,9 +186,17 @@ fn an_expired_token_is_removed_only_after_its_lifetime_has_run() {
     cluster.create_token(1);
     cluster.jump(YEAR_MS);
     let view = cluster.store.view();
-    assert!(view.acl().token(&SECRET.into()).unwrap().has_expired(cluster.wall_ms));
+    assert!(
+        view.acl()
+            .token(&SECRET.into())
+            .unwrap()
+            .has_expired(cluster.wall_ms)
+    );
     assert!(!has_removable_tokens(&view, cluster.wall_ms));
-    assert!(has_removable_tokens(&view, cluster.wall_ms.strict_add_signed(HOUR_MS)));
+    assert!(has_removable_tokens(
+        &view,
+        cluster.wall_ms.strict_add_signed(HOUR_MS)
+    ));
     cluster.wait(HOUR_MS - 1000);
     assert_eq!(cluster.tokens_after_removal(), 1);
     cluster.wait(1000);
@@ -178,8 +219,17 @@ fn the_parts_of_a_push_are_dropped_after_a_pause_but_not_after_a_jump() {
         let mut source = Cluster::at_level(LEVEL_EXPIRY);
         source.set("a", "1");
         let row = source.store.view().kv().get(&"a".into()).unwrap().clone();
-        let edits = vec![Edit { row, is_delete: false, expected: None }];
-        Command::Push(PushCommand::Part { id: 1, prefix: "".into(), offset, edits })
+        let edits = vec![Edit {
+            row,
+            is_delete: false,
+            expected: None,
+        }];
+        Command::Push(PushCommand::Part {
+            id: 1,
+            prefix: "".into(),
+            offset,
+            edits,
+        })
     };
     let mut cluster = Cluster::at_level(LEVEL_EXPIRY);
     cluster.run(part(0));

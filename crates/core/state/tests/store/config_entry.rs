@@ -14,7 +14,16 @@ use tribune_state::{Body, Command, Event, Index, Query, Rights, Secret, Store, T
 
 use crate::support::{apply, fresh, restored, wakes};
 
-const NAMES: [&str; 8] = ["web", "Web", "db", "API", "Ärger", WILDCARD, kind::GLOBAL, kind::MESH];
+const NAMES: [&str; 8] = [
+    "web",
+    "Web",
+    "db",
+    "API",
+    "Ärger",
+    WILDCARD,
+    kind::GLOBAL,
+    kind::MESH,
+];
 const KINDS: [&str; 11] = [
     kind::DEFAULTS,
     kind::ROUTER,
@@ -46,16 +55,32 @@ fn row(kind: &str, name: &str, links: &[&str]) -> EntryRow {
 }
 
 fn related(chains: &[&str], destinations: &[&str]) -> EntryQuery {
-    EntryQuery::Related { chains: strings(chains), destinations: strings(destinations) }
+    EntryQuery::Related {
+        chains: strings(chains),
+        destinations: strings(destinations),
+    }
 }
 
 fn write(store: &mut Store, put: Vec<EntryRow>, delete: Vec<EntryKey>) -> Vec<Event> {
     let checked_at = store.view().entries().indexes.all;
-    apply(store, Command::Entries(EntryCommand { checked_at, put, delete }.into()))
+    apply(
+        store,
+        Command::Entries(
+            EntryCommand {
+                checked_at,
+                put,
+                delete,
+            }
+            .into(),
+        ),
+    )
 }
 
 fn raise_level(store: &mut Store) -> Vec<Event> {
-    apply(store, Command::System(SystemCommand::Level(LEVEL_ADDRESSES)))
+    apply(
+        store,
+        Command::System(SystemCommand::Level(LEVEL_ADDRESSES)),
+    )
 }
 
 fn address_of(store: &Store, service: &str) -> Option<std::net::Ipv4Addr> {
@@ -68,7 +93,9 @@ fn topics_of(view: &View, query: &EntryQuery) -> Vec<Topic> {
 
 fn read(view: &View, query: &EntryQuery) -> (Index, Vec<Arc<EntryRow>>) {
     let answer = view.answer(&Query::Entries(query.clone().into()), &Rights::All);
-    let Body::Entries(rows) = answer.body else { panic!("not entries") };
+    let Body::Entries(rows) = answer.body else {
+        panic!("not entries")
+    };
     (answer.index, rows)
 }
 
@@ -168,13 +195,24 @@ fn a_name_beyond_ascii_keeps_its_address_once_all_servers_are_upgraded() {
     };
     let address = put(&mut store, "Ärger");
     assert!(address.is_some());
-    assert_eq!(put(&mut store, "Ärger"), None, "as on a server that is not upgraded");
+    assert_eq!(
+        put(&mut store, "Ärger"),
+        None,
+        "as on a server that is not upgraded"
+    );
     let topics = topics_of(&store.view(), &related(&["Ärger"], &[]));
     assert!(wakes(&raise_level(&mut store), &topics));
     assert_eq!(address_of(&store, "Ärger"), address);
-    assert_eq!([put(&mut store, "Ärger"), put(&mut store, "ärger")], [address; 2]);
+    assert_eq!(
+        [put(&mut store, "Ärger"), put(&mut store, "ärger")],
+        [address; 2]
+    );
     for (name, left) in [("ärger", address), ("Ärger", None)] {
-        write(&mut store, Vec::new(), vec![EntryKey::new(kind::RESOLVER, name)]);
+        write(
+            &mut store,
+            Vec::new(),
+            vec![EntryKey::new(kind::RESOLVER, name)],
+        );
         assert_eq!(address_of(&store, name), left);
     }
 }
@@ -182,7 +220,11 @@ fn a_name_beyond_ascii_keeps_its_address_once_all_servers_are_upgraded() {
 #[test]
 fn a_sidecar_wakes_only_for_the_entries_of_its_plan() {
     let mut store = fresh();
-    write(&mut store, vec![row(kind::RESOLVER, "db", &["Standby"])], Vec::new());
+    write(
+        &mut store,
+        vec![row(kind::RESOLVER, "db", &["Standby"])],
+        Vec::new(),
+    );
     let topics = topics_of(&store.view(), &related(&["web", "db"], &["web"]));
     for (kind, name, is_woken) in [
         (kind::INTENTIONS, "WEB", true),
@@ -207,8 +249,16 @@ fn a_query_about_many_services_waits_for_any_entry() {
     let many = Vec::from_iter((0..TOPICS_MAX).map(|number| format!("s{number}")));
     let many = Vec::from_iter(many.iter().map(String::as_str));
     let mut store = fresh();
-    write(&mut store, vec![row(kind::ROUTER, "web", &many)], Vec::new());
-    for query in [related(&many, &[]), related(&[], &many), related(&["web"], &["web"])] {
+    write(
+        &mut store,
+        vec![row(kind::ROUTER, "web", &many)],
+        Vec::new(),
+    );
+    for query in [
+        related(&many, &[]),
+        related(&[], &many),
+        related(&["web"], &["web"]),
+    ] {
         assert_eq!(topics_of(&store.view(), &query), [Topic::ConfigEntries]);
     }
 }

@@ -18,7 +18,11 @@ use crate::support::strategies::{command, queries};
 use crate::support::{apply, fresh, restored, wakes};
 
 fn feed(topic: &FeedTopic, after: Option<Position>, is_for_view: bool) -> Query {
-    Query::Feed(Box::new(FeedQuery { topics: vec![topic.clone()], after, is_for_view }))
+    Query::Feed(Box::new(FeedQuery {
+        topics: vec![topic.clone()],
+        after,
+        is_for_view,
+    }))
 }
 
 fn read(store: &Store, query: &Query) -> (Index, Batch) {
@@ -28,13 +32,19 @@ fn read(store: &Store, query: &Query) -> (Index, Batch) {
 fn read_view(view: &View, query: &Query) -> (Index, Batch) {
     let sent = encode_answer(&view.answer(query, &Rights::All), usize::MAX).unwrap();
     let answer = decode_answer(&sent).unwrap();
-    let Body::Feed(batch) = answer.body else { panic!("{answer:?}") };
+    let Body::Feed(batch) = answer.body else {
+        panic!("{answer:?}")
+    };
     (answer.index, *batch)
 }
 
 fn put(store: &mut Store, key: &str, bytes: usize) -> Vec<Event> {
     let value = vec![b'v'; bytes].into();
-    let set = KvSet { key: key.into(), value, flags: store.at().0 };
+    let set = KvSet {
+        key: key.into(),
+        value,
+        flags: store.at().0,
+    };
     apply(store, Command::Kv(KvCommand::Set(set)))
 }
 
@@ -62,21 +72,31 @@ impl Reader {
         if let Some((_, rows)) = batch.snapshot {
             self.rows = rows.into();
         }
-        batch.changes.iter().for_each(|change| self.rows.apply(change));
+        batch
+            .changes
+            .iter()
+            .for_each(|change| self.rows.apply(change));
         self.index = batch.topic_index.map_or(self.index, |it| it.index);
         self.position = Some(batch.end);
     }
 }
 
 fn reader(topic: FeedTopic) -> Reader {
-    Reader { topic, rows: TopicRows::default(), index: Index(0), position: None }
+    Reader {
+        topic,
+        rows: TopicRows::default(),
+        index: Index(0),
+        position: None,
+    }
 }
 
 /// One reader for each topic, with the queries that its rows can answer.
 fn readers_with_queries() -> Vec<(Reader, Vec<Query>)> {
     let mut readers: Vec<(Reader, Vec<Query>)> = Vec::new();
     for query in queries() {
-        let Some(topic) = FeedTopic::of(&query) else { continue };
+        let Some(topic) = FeedTopic::of(&query) else {
+            continue;
+        };
         match readers.iter().position(|(known, _)| known.topic == topic) {
             Some(at) => readers[at].1.push(query),
             None => readers.push((reader(topic), vec![query])),
@@ -174,11 +194,26 @@ proptest! {
 #[test]
 fn a_reader_goes_on_in_the_middle_of_an_entry() {
     let (mut store, topic) = (with_cluster(), FeedTopic::Prefix("a".into()));
-    ["a1", "a2", "a3"].into_iter().for_each(|key| drop(put(&mut store, key, 1)));
+    ["a1", "a2", "a3"]
+        .into_iter()
+        .for_each(|key| drop(put(&mut store, key, 1)));
     apply(&mut store, Command::Kv(KvCommand::DeleteTree("a".into())));
     let end = read(&store, &feed(&topic, None, false)).1.end;
-    let (_, rest) = read(&store, &feed(&topic, Some(Position { place: Some(0), ..end }), false));
-    assert_eq!(Vec::from_iter(rest.changes.iter().map(|change| change.place)), [1, 2]);
+    let (_, rest) = read(
+        &store,
+        &feed(
+            &topic,
+            Some(Position {
+                place: Some(0),
+                ..end
+            }),
+            false,
+        ),
+    );
+    assert_eq!(
+        Vec::from_iter(rest.changes.iter().map(|change| change.place)),
+        [1, 2]
+    );
 }
 
 #[test]
@@ -186,8 +221,12 @@ fn views_and_clones_of_a_store_have_only_their_own_changes() {
     let (mut store, topic) = (with_cluster(), FeedTopic::Prefix("".into()));
     let start = read(&store, &feed(&topic, None, false)).1.end;
     let keys = |store: &Store| {
-        let answer = store.view().answer(&feed(&topic, Some(start), false), &Rights::All);
-        let Body::Feed(batch) = answer.body else { panic!("{answer:?}") };
+        let answer = store
+            .view()
+            .answer(&feed(&topic, Some(start), false), &Rights::All);
+        let Body::Feed(batch) = answer.body else {
+            panic!("{answer:?}")
+        };
         let key = |change: &Change| match &change.after {
             Some(Row::Key(row)) => row.key_owned().to_string(),
             other => panic!("{other:?}"),
@@ -197,11 +236,19 @@ fn views_and_clones_of_a_store_have_only_their_own_changes() {
     let mut expected = Vec::new();
     for number in 0..600 {
         let (earlier, mut other) = (store.clone(), store.clone());
-        let mut writers = [(&mut store, number.to_string()), (&mut other, "other".to_owned())];
+        let mut writers = [
+            (&mut store, number.to_string()),
+            (&mut other, "other".to_owned()),
+        ];
         writers.rotate_left(number % 2);
-        writers.into_iter().for_each(|(store, key)| drop(put(store, &key, 1)));
+        writers
+            .into_iter()
+            .for_each(|(store, key)| drop(put(store, &key, 1)));
         assert_eq!(keys(&earlier), expected);
-        assert_eq!(keys(&other), [&expected[..], &["other".to_owned()]].concat());
+        assert_eq!(
+            keys(&other),
+            [&expected[..], &["other".to_owned()]].concat()
+        );
         expected.push(number.to_string());
         assert_eq!(keys(&store), expected);
     }
@@ -215,25 +262,50 @@ fn the_journal_is_bounded_and_only_a_reader_that_missed_changes_is_reset() {
     let start = read(&store, &feed(&quiet, None, false)).1.end;
     for _ in 0..40 {
         let before = store.view();
-        let position = Position { index: before.index(), ..start };
-        let (query, events) =
-            (feed(&quiet, Some(position), false), put(&mut store, "busy", 500 << 10));
+        let position = Position {
+            index: before.index(),
+            ..start
+        };
+        let (query, events) = (
+            feed(&quiet, Some(position), false),
+            put(&mut store, "busy", 500 << 10),
+        );
         let is_woken =
             wakes(&events, &before.topics(&query)) && read(&store, &query).0 > position.index;
         turns += usize::from(is_woken);
         assert!(store.view().journal_bytes() <= JOURNAL_BYTES_MAX);
     }
     assert_eq!(turns, 4);
-    let cause =
-        |topic, after| read(&store, &feed(topic, Some(after), false)).1.snapshot.map(|it| it.0);
-    assert_eq!((cause(&quiet, start), cause(&busy, start)), (None, Some(ResetCause::TooOld)));
-    let ahead = Position { index: Index(1000), ..start };
-    assert_eq!(cause(&quiet, ahead), None, "it was at a server with a newer state");
+    let cause = |topic, after| {
+        read(&store, &feed(topic, Some(after), false))
+            .1
+            .snapshot
+            .map(|it| it.0)
+    };
+    assert_eq!(
+        (cause(&quiet, start), cause(&busy, start)),
+        (None, Some(ResetCause::TooOld))
+    );
+    let ahead = Position {
+        index: Index(1000),
+        ..start
+    };
+    assert_eq!(
+        cause(&quiet, ahead),
+        None,
+        "it was at a server with a newer state"
+    );
     for scope in [None, Some(Scope::default())] {
-        assert_eq!(cause(&quiet, Position { scope, ..ahead }), Some(ResetCause::UnknownPosition));
+        assert_eq!(
+            cause(&quiet, Position { scope, ..ahead }),
+            Some(ResetCause::UnknownPosition)
+        );
     }
     let scope = start.scope.map(|scope| Scope { rights: 7, ..scope });
-    assert_eq!(cause(&quiet, Position { scope, ..start }), Some(ResetCause::Rights));
+    assert_eq!(
+        cause(&quiet, Position { scope, ..start }),
+        Some(ResetCause::Rights)
+    );
 }
 
 #[test]
@@ -252,7 +324,10 @@ fn a_view_follows_an_index_that_reaping_raises_below_its_position() {
         let reap = SystemCommand::ReapOldest { through, most: 1 };
         apply(&mut store, Command::System(reap));
         view.follow(&store.view(), true);
-        assert_eq!(view.index, store.view().answer(&topic.query(), &Rights::All).index);
+        assert_eq!(
+            view.index,
+            store.view().answer(&topic.query(), &Rights::All).index
+        );
     }
     assert!(view.index > before);
 }
@@ -282,7 +357,10 @@ fn an_election_resets_no_reader() {
     assert_eq!((batch.snapshot.is_some(), batch.changes.len()), (false, 2));
     assert_eq!(batch.end.scope, start.scope);
 
-    let within_batch = Position { index: batch.changes[0].index, ..batch.end };
+    let within_batch = Position {
+        index: batch.changes[0].index,
+        ..batch.end
+    };
     let (_, rest) = read(&store, &feed(&topic, Some(within_batch), false));
     assert_eq!((rest.snapshot.is_some(), rest.changes.len()), (false, 1));
 }
@@ -329,7 +407,11 @@ fn a_reader_that_has_seen_lost_writes_wakes_and_is_never_continued() {
             assert_eq!(batch.rewinds(lost), !is_ahead);
             put(&mut store, "other", 1);
         }
-        assert!(read(&store, &feed(&topic, Some(Position::UNKNOWN), false)).1.rewinds(lost));
+        assert!(
+            read(&store, &feed(&topic, Some(Position::UNKNOWN), false))
+                .1
+                .rewinds(lost)
+        );
     }
 }
 
@@ -338,6 +420,9 @@ fn in_the_first_epoch_a_position_has_the_bytes_of_earlier_versions() {
     for store in [with_cluster(), with_epochs()] {
         let end = read(&store, &feed(&FeedTopic::Nodes, None, false)).1.end;
         let cluster = store.view().system().cluster_id.as_fields().0;
-        assert_eq!(bytes(&end), bytes(&(end.index, None::<u32>, Some((cluster, 0_u64)))));
+        assert_eq!(
+            bytes(&end),
+            bytes(&(end.index, None::<u32>, Some((cluster, 0_u64))))
+        );
     }
 }

@@ -58,7 +58,9 @@ struct Row {
 }
 
 fn row(json: &Json) -> Row {
-    Row { other: OtherFields(json.to_string().into()) }
+    Row {
+        other: OtherFields(json.to_string().into()),
+    }
 }
 
 /// The rows that the answers in testdata/filter.jsonl were made with.
@@ -124,7 +126,10 @@ fn a_filter_bomb_is_refused_quickly() {
     let long = format!("Text == \"{}\"", "x".repeat(FILTER_BYTES_MAX));
     assert_eq!(refused(&long, &ITEM), "filter has more than 16384 bytes");
     let regexes = vec!["Text matches a"; 33].join(" or ");
-    assert_eq!(refused(&regexes, &ITEM), "filter has more than 32 regular expressions");
+    assert_eq!(
+        refused(&regexes, &ITEM),
+        "filter has more than 32 regular expressions"
+    );
     let huge = "Text matches \"((((a{100}){100}){100}){100})\"";
     let text = "filter has more than 262144 bytes in a compiled regular expression";
     assert_eq!(refused(huge, &ITEM), text);
@@ -155,7 +160,10 @@ fn an_unloaded_filter_is_loaded_again_when_it_is_needed() {
     let loaded = "Filter(item: \"Text matches `^w`\")";
     assert_eq!(format!("{filter:?}"), loaded);
     filter.clone().unload();
-    assert_eq!(format!("{filter:?}"), "Filter(item: \"Text matches `^w`\", unloaded)");
+    assert_eq!(
+        format!("{filter:?}"),
+        "Filter(item: \"Text matches `^w`\", unloaded)"
+    );
     assert!(passes(&filter, &row(&json!({"Text": "web"}))));
     assert_eq!(format!("{filter:?}"), loaded);
 }
@@ -169,8 +177,14 @@ fn selectors(model: &Model, of: &Type, path: &str, found: &mut Vec<(String, Type
     };
     let Type::Object(object) = of else { return };
     for field in model.schema.fields(object) {
-        let Some((name, field)) = model.field(object, field.names[0]) else { continue };
-        let path = if within.is_empty() { name.to_owned() } else { format!("{within}.{name}") };
+        let Some((name, field)) = model.field(object, field.names[0]) else {
+            continue;
+        };
+        let path = if within.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{within}.{name}")
+        };
         found.push((path.clone(), field.holds.clone()));
         selectors(model, &field.holds, &path, found);
     }
@@ -202,7 +216,10 @@ fn agree(model: &'static Model, row: &impl Serialize) {
 fn full_rows() -> (NodeRow, ServiceRow, CheckRow) {
     let x = || "x".to_owned();
     let pairs = || Some(BTreeMap::from([("lan".to_owned(), x())]).into());
-    let locality = Some(Box::new(Locality { region: x(), zone: x() }));
+    let locality = Some(Box::new(Locality {
+        region: x(),
+        zone: x(),
+    }));
     let upstream = json!({
         "DestinationType": "x", "DestinationNamespace": "x", "DestinationPartition": "x",
         "DestinationPeer": "x", "DestinationName": "x", "Datacenter": "x",
@@ -243,10 +260,16 @@ fn full_rows() -> (NodeRow, ServiceRow, CheckRow) {
         service: "x".into(),
         tags: Some([x()].into()),
         address: "x".into(),
-        tagged_addresses: lan(Address { address: "x".into(), port: 7 }),
+        tagged_addresses: lan(Address {
+            address: "x".into(),
+            port: 7,
+        }),
         meta: pairs(),
         port: 7,
-        weights: Weights { passing: 7, warning: 7 },
+        weights: Weights {
+            passing: 7,
+            warning: 7,
+        },
         other: OtherFields(other.to_string().into()),
         ..ServiceRow::default()
     };
@@ -285,7 +308,11 @@ fn every_model_agrees_with_its_rows() {
         checks: vec![check.clone()],
     };
     agree(&NODE_INFO, &info);
-    let instance = Instance { node, service, checks: vec![check].into() };
+    let instance = Instance {
+        node,
+        service,
+        checks: vec![check].into(),
+    };
     agree(&INSTANCE, &instance);
     agree(&SERVICE_NODE, &instance);
 }
@@ -306,9 +333,18 @@ fn the_model_selects_every_field_of_a_service() {
         other: OtherFields(other.to_string().into()),
         ..ServiceRow::default()
     };
-    let locality = Some(Box::new(Locality { region: "r".into(), zone: "z".into() }));
-    let node = NodeRow { locality, ..NodeRow::default() };
-    let check = CheckRow { status: CheckStatus::Warning, ..CheckRow::default() };
+    let locality = Some(Box::new(Locality {
+        region: "r".into(),
+        zone: "z".into(),
+    }));
+    let node = NodeRow {
+        locality,
+        ..NodeRow::default()
+    };
+    let check = CheckRow {
+        status: CheckStatus::Warning,
+        ..CheckRow::default()
+    };
     let instance = Instance {
         node: node.into(),
         service: service.into(),
@@ -320,21 +356,33 @@ fn the_model_selects_every_field_of_a_service() {
         ("Service.Proxy.Upstreams is empty", false),
         ("Service.Proxy.Expose.Paths.ListenerPort == 82", true),
         ("Service.Proxy.Mode == \"\"", true),
-        ("Service.Ports.Name == http and Service.Ports.Default == true", true),
+        (
+            "Service.Ports.Name == http and Service.Ports.Default == true",
+            true,
+        ),
         ("Service.TaggedAddresses.lan.Port == 0", true),
         ("Service.TaggedAddresses.wan.Port == 0", false),
         ("lan in Service.TaggedAddresses", true),
         ("Service.Connect.Native == true", true),
-        ("Service.Locality.Zone == z and Node.Locality.Region == r", true),
+        (
+            "Service.Locality.Zone == z and Node.Locality.Region == r",
+            true,
+        ),
         ("Service.Weights.Passing == 1", true),
         ("Checks.Status == warning", true),
     ] {
         let filter = Filter::new(text, &INSTANCE).unwrap();
         assert_eq!(passes(&filter, &instance), expected, "{text}");
     }
-    let bare = Instance { service: Arc::new(ServiceRow::default()), ..instance };
+    let bare = Instance {
+        service: Arc::new(ServiceRow::default()),
+        ..instance
+    };
     let filter = Filter::new("Service.Locality.Zone == z", &INSTANCE).unwrap();
-    assert!(!passes(&filter, &bare), "what has no locality is in no zone");
+    assert!(
+        !passes(&filter, &bare),
+        "what has no locality is in no zone"
+    );
 }
 
 fn noise() -> impl Strategy<Value = String> {

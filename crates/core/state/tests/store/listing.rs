@@ -15,8 +15,11 @@ use crate::support::apply;
 use crate::support::cluster::set;
 use crate::support::strategies::strings_like;
 
-const STATES: [(&str, Health); 3] =
-    [("critical", Health::Critical), ("warning", Health::Warning), ("passing", Health::Passing)];
+const STATES: [(&str, Health); 3] = [
+    ("critical", Health::Critical),
+    ("warning", Health::Warning),
+    ("passing", Health::Passing),
+];
 
 /// Registers a check of an instance, or of the node for the empty service.
 fn register(store: &mut Store, wall_s: u64, [node, service, status]: [&str; 3]) {
@@ -24,15 +27,40 @@ fn register(store: &mut Store, wall_s: u64, [node, service, status]: [&str; 3]) 
 }
 
 fn register_instance(store: &mut Store, wall_s: u64, [node, id, service, status]: [&str; 4]) {
-    let node = NodeRow { node: node.into(), address: "10.0.0.1".into(), ..NodeRow::default() };
-    let row = ServiceRow { id: id.into(), service: service.into(), ..ServiceRow::default() };
+    let node = NodeRow {
+        node: node.into(),
+        address: "10.0.0.1".into(),
+        ..NodeRow::default()
+    };
+    let row = ServiceRow {
+        id: id.into(),
+        service: service.into(),
+        ..ServiceRow::default()
+    };
     let (id, service_id) = (format!("of {id}").into(), id.into());
-    let checks = vec![CheckRow { id, service_id, status: status.into(), ..CheckRow::default() }];
+    let checks = vec![CheckRow {
+        id,
+        service_id,
+        status: status.into(),
+        ..CheckRow::default()
+    }];
     let service = (!service.is_empty()).then_some(row);
-    let register = Register { node, skip_node_update: false, service, checks };
+    let register = Register {
+        node,
+        skip_node_update: false,
+        service,
+        checks,
+    };
     let command = Command::Catalog(CatalogCommand::Register(register.into()));
-    let stamp = Stamp { wall_ms: wall_s * 1000, ..Stamp::default() };
-    store.apply(&Entry { at: LogIndex(store.at().0 + 1), stamp, command });
+    let stamp = Stamp {
+        wall_ms: wall_s * 1000,
+        ..Stamp::default()
+    };
+    store.apply(&Entry {
+        at: LogIndex(store.at().0 + 1),
+        stamp,
+        command,
+    });
 }
 
 fn ask(store: &Store, query: ListQuery) -> Listed {
@@ -205,27 +233,45 @@ fn a_check_flaps_after_four_changes_in_ten_minutes() {
     let mut store = Store::default();
     let flapping_since = |store: &Store, now_s| {
         let status = Some(StatusSelection::Flapping);
-        let query = ListQuery { status, now_s, ..ListQuery::of(List::Checks) };
-        let Listed::Checks(page) = ask(store, query) else { panic!("no checks") };
+        let query = ListQuery {
+            status,
+            now_s,
+            ..ListQuery::of(List::Checks)
+        };
+        let Listed::Checks(page) = ask(store, query) else {
+            panic!("no checks")
+        };
         page.rows.first().map(|row| row.since)
     };
-    for (at, status) in
-        [(990, "critical"), (1000, "passing"), (1010, "critical"), (1020, "passing")]
-    {
+    for (at, status) in [
+        (990, "critical"),
+        (1000, "passing"),
+        (1010, "critical"),
+        (1020, "passing"),
+    ] {
         register(&mut store, at, ["n", "web", status]);
         register(&mut store, at + 1, ["n", "web", status]);
     }
     assert_eq!(flapping_since(&store, 1030), None);
     register(&mut store, 1030, ["n", "web", "critical"]);
-    assert_eq!([1599, 1600].map(|now_s| flapping_since(&store, now_s)), [Some(1030), None]);
+    assert_eq!(
+        [1599, 1600].map(|now_s| flapping_since(&store, now_s)),
+        [Some(1030), None]
+    );
 }
 
 #[test]
 fn a_page_of_long_names_ends_early() {
     let mut store = Store::default();
     for letter in ["a", "b", "c"] {
-        register(&mut store, 1, [&letter.repeat(PAGE_BYTES_MAX / 2), "", "passing"]);
+        register(
+            &mut store,
+            1,
+            [&letter.repeat(PAGE_BYTES_MAX / 2), "", "passing"],
+        );
     }
-    let Listed::Nodes(page) = ask(&store, ListQuery::of(List::Nodes)) else { panic!("no nodes") };
+    let Listed::Nodes(page) = ask(&store, ListQuery::of(List::Nodes)) else {
+        panic!("no nodes")
+    };
     assert_eq!((page.total, page.rows.len()), (3, 2));
 }

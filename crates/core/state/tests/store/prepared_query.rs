@@ -14,15 +14,24 @@ use tribune_state::{
 
 fn write(store: &mut Store, command: Command) -> Outcome {
     let refused = acl::admit(&store.view(), &Rights::All, &command).unwrap();
-    let entry = Entry { at: LogIndex(store.at().0 + 1), stamp: Stamp::default(), command };
+    let entry = Entry {
+        at: LogIndex(store.at().0 + 1),
+        stamp: Stamp::default(),
+        command,
+    };
     refused.unwrap_or_else(|| store.apply(&entry).outcome)
 }
 
 fn create(store: &mut Store, definition: Value) -> Result<(), String> {
     let id = uuid::Uuid::from_u128(store.at().0.into()).to_string();
-    let row =
-        PreparedRow::from(PreparedQuery { id, ..serde_json::from_value(definition).unwrap() });
-    match write(store, Command::Prepared(PreparedCommand::Create(row.into()))) {
+    let row = PreparedRow::from(PreparedQuery {
+        id,
+        ..serde_json::from_value(definition).unwrap()
+    });
+    match write(
+        store,
+        Command::Prepared(PreparedCommand::Create(row.into())),
+    ) {
         Outcome::Refused(why) => Err(why.to_string()),
         _ => Ok(()),
     }
@@ -43,11 +52,19 @@ fn service(store: &Store, name: &str) -> Option<String> {
 #[test]
 fn an_exact_name_wins_and_then_the_longest_prefix() {
     let store = &mut Store::default();
-    create(store, template("geo-", "${match(1)}|${ match(2) }|${match(9)}")).unwrap();
+    create(
+        store,
+        template("geo-", "${match(1)}|${ match(2) }|${match(9)}"),
+    )
+    .unwrap();
     assert_eq!(service(store, "other"), None);
     create(store, template("", "all:${name.full}")).unwrap();
     create(store, template("geo-x-", "${name.prefix}:${name.suffix}")).unwrap();
-    create(store, json!({ "Name": "geo-x-Fix", "Service": { "Service": "${plain}" } })).unwrap();
+    create(
+        store,
+        json!({ "Name": "geo-x-Fix", "Service": { "Service": "${plain}" } }),
+    )
+    .unwrap();
     for (name, expected) in [
         ("other", "all:other"),
         ("${name.prefix}", "all:${name.prefix}"),
@@ -71,11 +88,26 @@ fn a_bad_definition_is_refused_with_its_cause() {
         (template("a", "${nope}"), "unknown variable \"nope\""),
         (template("a", "${name.full"), "without a }"),
         (template(&"a".repeat(513), "web"), "longer than 512 bytes"),
-        (template(&uuid::Uuid::nil().to_string(), "web"), "aliases an existing query ID"),
-        (json!({ "Name": "a", "Token": "<hidden>" }), "send the token itself"),
-        (failover(json!({ "NearestN": 1, "Targets": [{}] })), "either Targets"),
-        (failover(json!({ "Targets": vec![json!({}); 65] })), "more than 64 Targets"),
-        (failover(json!({ "Targets": [{ "Peer": "p" }] })), "no cluster peering"),
+        (
+            template(&uuid::Uuid::nil().to_string(), "web"),
+            "aliases an existing query ID",
+        ),
+        (
+            json!({ "Name": "a", "Token": "<hidden>" }),
+            "send the token itself",
+        ),
+        (
+            failover(json!({ "NearestN": 1, "Targets": [{}] })),
+            "either Targets",
+        ),
+        (
+            failover(json!({ "Targets": vec![json!({}); 65] })),
+            "more than 64 Targets",
+        ),
+        (
+            failover(json!({ "Targets": [{ "Peer": "p" }] })),
+            "no cluster peering",
+        ),
     ] {
         let why = create(store, definition).unwrap_err();
         assert!(why.contains(cause), "{why}");
@@ -87,7 +119,10 @@ fn a_refusal_past_a_limit_is_told_from_others() {
     let mut large = template("a", "web");
     large["Template"]["Regexp"] = r"\pL{100}".into();
     for (definition, limit) in [
-        (template("a", &"${name.full}".repeat(257)), Some("256 variables")),
+        (
+            template("a", &"${name.full}".repeat(257)),
+            Some("256 variables"),
+        ),
         (large, Some("262144 bytes")),
         (template("a", "${nope}"), None),
     ] {
@@ -100,7 +135,10 @@ fn a_refusal_past_a_limit_is_told_from_others() {
 #[test]
 fn queries_beyond_the_total_size_can_only_shrink() {
     let row = |number: u128, bytes| {
-        let (id, name) = (uuid::Uuid::from_u128(number).to_string(), format!("q{number}"));
+        let (id, name) = (
+            uuid::Uuid::from_u128(number).to_string(),
+            format!("q{number}"),
+        );
         let service = serde_json::from_value(json!({ "Service": "web" })).unwrap();
         let token = "t".repeat(bytes).as_str().into();
         Box::new(PreparedRow::from(PreparedQuery {
@@ -113,7 +151,11 @@ fn queries_beyond_the_total_size_can_only_shrink() {
     };
     let store = &mut Store::default();
     let command = Command::Prepared(PreparedCommand::Create(row(1, 49 << 20)));
-    store.apply(&Entry { at: LogIndex(1), stamp: Stamp::default(), command });
+    store.apply(&Entry {
+        at: LogIndex(1),
+        stamp: Stamp::default(),
+        command,
+    });
     let mut is_done = |command| write(store, Command::Prepared(command)) == Outcome::Done;
     assert!(!is_done(PreparedCommand::Create(row(2, 0))));
     assert!(is_done(PreparedCommand::Update(row(1, 48 << 20))));
@@ -125,24 +167,62 @@ fn queries_beyond_the_total_size_can_only_shrink() {
 #[test]
 fn a_query_ends_with_its_session_also_after_a_snapshot_or_a_restore() {
     let (mut store, id) = (Store::default(), SessionId(uuid::Uuid::from_u128(0xab)));
-    let node = NodeRow { node: "n".into(), ..NodeRow::default() };
-    let register = Register { node, skip_node_update: false, service: None, checks: Vec::new() };
-    write(&mut store, Command::Catalog(CatalogCommand::Register(register.into())));
-    let session = SessionCreate { id, node: "n".into(), ..SessionCreate::default() };
-    write(&mut store, Command::Session(SessionCommand::Create(session)));
+    let node = NodeRow {
+        node: "n".into(),
+        ..NodeRow::default()
+    };
+    let register = Register {
+        node,
+        skip_node_update: false,
+        service: None,
+        checks: Vec::new(),
+    };
+    write(
+        &mut store,
+        Command::Catalog(CatalogCommand::Register(register.into())),
+    );
+    let session = SessionCreate {
+        id,
+        node: "n".into(),
+        ..SessionCreate::default()
+    };
+    write(
+        &mut store,
+        Command::Session(SessionCommand::Create(session)),
+    );
     let session = id.to_string().to_uppercase();
-    create(&mut store, json!({ "Name": "a", "Session": session, "Service": { "Service": "web" } }))
-        .unwrap();
+    create(
+        &mut store,
+        json!({ "Name": "a", "Session": session, "Service": { "Service": "web" } }),
+    )
+    .unwrap();
 
     let (mut records, mut rows, mut loading) = (Vec::new(), Vec::new(), Restore::default());
-    store.view().records().for_each(|record| record.put(&mut records));
+    store
+        .view()
+        .records()
+        .for_each(|record| record.put(&mut records));
     loading.load(&records).unwrap();
-    store.view().backup_rows().for_each(|row| row.put(&mut rows));
+    store
+        .view()
+        .backup_rows()
+        .for_each(|row| row.put(&mut rows));
     let (mut restored, bytes) = (Store::default(), rows.len() as u64);
-    let part = BackupCommand::Part { id: 1, offset: 0, bytes: rows.into() };
-    let finish = BackupCommand::Finish { id: 1, bytes, scope: RestoreScope::All(Index(3)) };
+    let part = BackupCommand::Part {
+        id: 1,
+        offset: 0,
+        bytes: rows.into(),
+    };
+    let finish = BackupCommand::Finish {
+        id: 1,
+        bytes,
+        scope: RestoreScope::All(Index(3)),
+    };
     for command in [part, finish] {
-        assert_eq!(write(&mut restored, Command::Backup(command)), Outcome::Done);
+        assert_eq!(
+            write(&mut restored, Command::Backup(command)),
+            Outcome::Done
+        );
     }
     for mut store in [store, loading.finish().unwrap(), restored] {
         assert_eq!(service(&store, "a").as_deref(), Some("web"));
@@ -156,17 +236,29 @@ fn failover_asks_the_nearest_and_then_the_listed_datacenters_once() {
     for (failover, expected) in [
         (json!({}), &[][..]),
         (json!({ "NearestN": 9 }), &["a", "b", "c"]),
-        (json!({ "NearestN": 1, "Datacenters": ["C", "a", "x", "c"] }), &["a", "c"]),
-        (json!({ "Targets": [{ "Datacenter": "b" }, { "Datacenter": "a" }] }), &["b", "a"]),
+        (
+            json!({ "NearestN": 1, "Datacenters": ["C", "a", "x", "c"] }),
+            &["a", "c"],
+        ),
+        (
+            json!({ "Targets": [{ "Datacenter": "b" }, { "Datacenter": "a" }] }),
+            &["b", "a"],
+        ),
         (
             json!({ "Targets": [{}, { "Service": "old-" }, { "Datacenter": "home" }] }),
             &["old-home"],
         ),
-        (json!({ "Targets": [{ "Service": "old-", "Datacenter": "a" }] }), &["old-a"]),
+        (
+            json!({ "Targets": [{ "Service": "old-", "Datacenter": "a" }] }),
+            &["old-a"],
+        ),
     ] {
         let query = serde_json::from_value(json!({ "Failover": failover })).unwrap();
         let order = failover_order(&query, "home", &["a", "b", "c"]).into_iter();
-        assert_eq!(Vec::from_iter(order.map(|it| it.service + &it.datacenter)), expected);
+        assert_eq!(
+            Vec::from_iter(order.map(|it| it.service + &it.datacenter)),
+            expected
+        );
     }
 }
 

@@ -52,7 +52,10 @@ fn a_batch_in_a_batch_is_refused_however_deep() {
 #[test]
 fn a_snapshot_of_an_unknown_level_is_refused_before_its_unknown_records() {
     let mut store = fresh();
-    apply(&mut store, Command::System(SystemCommand::Level(Level(LEVEL_MAX.0 + 1))));
+    apply(
+        &mut store,
+        Command::System(SystemCommand::Level(Level(LEVEL_MAX.0 + 1))),
+    );
     let mut bytes = snapshot_bytes(&store);
     bytes.extend_from_slice(b"a record of later times");
     let refused = restore(&bytes).expect_err("refused");
@@ -64,7 +67,9 @@ fn a_snapshot_of_an_unknown_level_is_refused_before_its_unknown_records() {
 }
 
 fn reads_instances(query: &Query) -> bool {
-    let Query::Catalog(query) = query else { return false };
+    let Query::Catalog(query) = query else {
+        return false;
+    };
     matches!(query.what, Catalog::Service(_) | Catalog::ServiceStatus(_))
 }
 
@@ -81,7 +86,9 @@ fn check_changes_and_indexes(
         if number == recovered_before {
             // Its clients may have seen the indexes of a server that was far ahead.
             let shown = store.at().0 + RECOVERY_GAP - 1;
-            store.recover(uuid::Uuid::from_u128(1)).expect("a position is left");
+            store
+                .recover(uuid::Uuid::from_u128(1))
+                .expect("a position is left");
             view = store.view();
             newest = answers(&view, queries);
             prop_assert!(newest.iter().all(|(index, _)| index.0 > shown));
@@ -98,7 +105,10 @@ fn check_changes_and_indexes(
                 prop_assert!(new_index > index, "{query:?} stood still after {command:?}");
                 prop_assert!(wakes(&events, &topics), "{query:?} missed {command:?}");
                 let at = view.indexes(query).map(|indexes| indexes.change);
-                prop_assert!(at.is_none_or(|at| at > index), "{query:?} sleeps on {command:?}");
+                prop_assert!(
+                    at.is_none_or(|at| at > index),
+                    "{query:?} sleeps on {command:?}"
+                );
             }
         }
     }

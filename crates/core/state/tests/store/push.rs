@@ -27,7 +27,11 @@ fn edit(key: &str, value: &str) -> Edit {
         Lock::default(),
         Index(0),
     );
-    Edit { row: row.into(), is_delete: value.is_empty(), expected: None }
+    Edit {
+        row: row.into(),
+        is_delete: value.is_empty(),
+        expected: None,
+    }
 }
 
 fn part(offset: u64, key: &str) -> Command {
@@ -42,10 +46,20 @@ fn part(offset: u64, key: &str) -> Command {
 /// Each of `nodes` is one step.
 fn finish(prefix: &str, staged: u64, edits: &[Edit], nodes: &[&str]) -> Command {
     let steps = nodes.iter().map(|node| [(*node).into()].into()).collect();
-    let plan =
-        (!nodes.is_empty()).then(|| Arc::new(RolloutPlan { steps, ..RolloutPlan::default() }));
+    let plan = (!nodes.is_empty()).then(|| {
+        Arc::new(RolloutPlan {
+            steps,
+            ..RolloutPlan::default()
+        })
+    });
     let (prefix, edits) = (prefix.into(), edits.to_vec());
-    Command::Push(PushCommand::Finish { id: 1, prefix, staged, edits, plan })
+    Command::Push(PushCommand::Finish {
+        id: 1,
+        prefix,
+        staged,
+        edits,
+        plan,
+    })
 }
 
 fn pass(step: u64) -> Command {
@@ -53,7 +67,11 @@ fn pass(step: u64) -> Command {
 }
 
 fn stop() -> Command {
-    Command::Push(PushCommand::Stop { prefix: "a/".into(), id: None, why: "by hand".into() })
+    Command::Push(PushCommand::Stop {
+        prefix: "a/".into(),
+        id: None,
+        why: "by hand".into(),
+    })
 }
 
 #[track_caller]
@@ -68,7 +86,12 @@ fn assert_refused(cluster: &mut Cluster, command: Command, text: &str) {
 fn rollout() -> Cluster {
     let mut cluster = Cluster::new();
     cluster.set("a/1", "old");
-    cluster.run(finish("a/", 0, &[edit("a/1", ""), edit("a/2", "new")], &["n1", "n2"]));
+    cluster.run(finish(
+        "a/",
+        0,
+        &[edit("a/1", ""), edit("a/2", "new")],
+        &["n1", "n2"],
+    ));
     cluster
 }
 
@@ -87,7 +110,13 @@ fn parts_may_be_repeated_and_are_written_at_one_index() {
     }
     assert_eq!(cluster.keys(), "a/same=1");
     let outcome = cluster.run(finish("a/", 2, &[edit("a/1", "1")], &[]));
-    assert_eq!(outcome, Outcome::Written { index: Index(6), keys: 2 });
+    assert_eq!(
+        outcome,
+        Outcome::Written {
+            index: Index(6),
+            keys: 2
+        }
+    );
     assert_eq!(cluster.keys(), "a/1=1 a/2=1 a/same=1");
 }
 
@@ -95,11 +124,19 @@ fn parts_may_be_repeated_and_are_written_at_one_index() {
 fn a_refused_push_writes_nothing() {
     let mut cluster = Cluster::new();
     cluster.set("a/old", "1");
-    let many = (0..PUSH_KEYS_MAX).map(|number| edit(&format!("a/k{number}"), "1")).collect();
+    let many = (0..PUSH_KEYS_MAX)
+        .map(|number| edit(&format!("a/k{number}"), "1"))
+        .collect();
     let cases = [
         (vec![edit("b", "1")], "does not begin with the prefix"),
         (vec![edit("a/1", "2")], "is in the push twice"),
-        (vec![Edit { expected: Some(Index(0)), ..edit("a/old", "2") }], "another write"),
+        (
+            vec![Edit {
+                expected: Some(Index(0)),
+                ..edit("a/old", "2")
+            }],
+            "another write",
+        ),
         (vec![edit("a/2", &"x".repeat(PUSH_BYTES_MAX))], "at most"),
         (many, "at most"),
     ];
@@ -107,28 +144,53 @@ fn a_refused_push_writes_nothing() {
         edits.push(edit("a/1", "1"));
         assert_refused(&mut cluster, finish("a/", 0, &edits, &[]), why);
     }
-    assert_refused(&mut cluster, finish("", 0, &[edit("", "1")], &[]), "is no key");
+    assert_refused(
+        &mut cluster,
+        finish("", 0, &[edit("", "1")], &[]),
+        "is no key",
+    );
     assert_refused(&mut cluster, part(1, "a/1"), "is missing");
     cluster.run(part(0, "a/1"));
     assert_refused(&mut cluster, finish("", 1, &[], &[]), "is missing");
     cluster.pause_ms = 60_000;
     cluster.set("b", "1");
-    assert_refused(&mut cluster, finish("a/", 1, &[], &[]), "paused for too long");
+    assert_refused(
+        &mut cluster,
+        finish("a/", 1, &[], &[]),
+        "paused for too long",
+    );
 }
 
 #[test]
 fn each_step_adds_its_nodes_and_the_last_writes_the_keys() {
     let (mut cluster, old, new) = (rollout(), "a/1=old", "a/2=new");
-    assert_refused(&mut cluster, finish("", 0, &[edit("b", "1")], &["n1"]), "already");
-    for (step, expected) in [(0, [new, old, old]), (1, [new, new, old]), (1, [new, new, old])] {
+    assert_refused(
+        &mut cluster,
+        finish("", 0, &[edit("b", "1")], &["n1"]),
+        "already",
+    );
+    for (step, expected) in [
+        (0, [new, old, old]),
+        (1, [new, new, old]),
+        (1, [new, new, old]),
+    ] {
         cluster.run(pass(step));
-        assert_eq!(["N1", "n2", "n3"].map(|node| keys_on(&cluster, node)), expected);
+        assert_eq!(
+            ["N1", "n2", "n3"].map(|node| keys_on(&cluster, node)),
+            expected
+        );
         assert_eq!(cluster.keys(), old);
     }
     cluster.run(pass(2));
-    assert_eq!((cluster.keys(), keys_on(&cluster, "n3")), (new.into(), new.into()));
+    assert_eq!(
+        (cluster.keys(), keys_on(&cluster, "n3")),
+        (new.into(), new.into())
+    );
     let steps = cluster.read(query::node_steps("a/".into(), "n1".into()));
-    assert!(steps.apply(Index(2), &[]).is_none(), "older keys would take the node back");
+    assert!(
+        steps.apply(Index(2), &[]).is_none(),
+        "older keys would take the node back"
+    );
     cluster.run(pass(3));
     assert_refused(&mut cluster, stop(), "no push in steps runs");
 }
@@ -148,8 +210,14 @@ fn a_stop_undoes_a_rollout_but_no_other_write() {
             cluster.set("a/2", "other");
         }
         cluster.run(stop());
-        assert_eq!((cluster.keys(), keys_on(&cluster, "n1")), (keys.into(), keys.into()));
-        let end = cluster.read(query::rollouts("a/".into()))[0].end.clone().unwrap();
+        assert_eq!(
+            (cluster.keys(), keys_on(&cluster, "n1")),
+            (keys.into(), keys.into())
+        );
+        let end = cluster.read(query::rollouts("a/".into()))[0]
+            .end
+            .clone()
+            .unwrap();
         assert_eq!(end.is_undone, is_undone);
     }
 }
@@ -159,11 +227,19 @@ fn a_push_needs_all_keys_of_its_prefix_and_only_servers_pass_a_step() {
     let mut cluster = rollout();
     let commands = [part(0, "a/1"), finish("a/", 0, &[], &[]), stop()];
     cluster.rights = rights(&[("a/", Access::Write)]);
-    assert!(commands.iter().all(|command| cluster.may_write(command.clone())));
+    assert!(
+        commands
+            .iter()
+            .all(|command| cluster.may_write(command.clone()))
+    );
     assert!(!cluster.may_write(pass(1)));
     assert!(!cluster.may_write(Command::Push(PushCommand::Follow(Vec::new()))));
     cluster.rights = rights(&[("a/", Access::Write), ("a/2", Access::Deny)]);
-    assert!(!commands.iter().any(|command| cluster.may_write(command.clone())));
+    assert!(
+        !commands
+            .iter()
+            .any(|command| cluster.may_write(command.clone()))
+    );
     assert_eq!(keys_on(&cluster, "n1"), "");
     assert!(cluster.read(query::rollouts("a/".into())).is_empty());
 }
@@ -174,17 +250,33 @@ const SESSION: SessionId = SessionId(uuid::Uuid::from_u128(7));
 fn with_session(level: Level) -> Cluster {
     let mut cluster = Cluster::new();
     cluster.run(Command::System(SystemCommand::Level(level)));
-    let node = NodeRow { node: "n".into(), ..NodeRow::default() };
-    let register = Register { node, skip_node_update: false, service: None, checks: Vec::new() };
+    let node = NodeRow {
+        node: "n".into(),
+        ..NodeRow::default()
+    };
+    let register = Register {
+        node,
+        skip_node_update: false,
+        service: None,
+        checks: Vec::new(),
+    };
     cluster.run(Command::Catalog(CatalogCommand::Register(register.into())));
-    let create = SessionCreate { id: SESSION, node: "n".into(), ..SessionCreate::default() };
+    let create = SessionCreate {
+        id: SESSION,
+        node: "n".into(),
+        ..SessionCreate::default()
+    };
     cluster.run(Command::Session(SessionCommand::Create(create)));
     cluster.set("a/1", "old");
     cluster
 }
 
 fn acquire(cluster: &mut Cluster, key: &str, flags: u64) {
-    let set = KvSet { key: key.into(), value: "mine".into(), flags };
+    let set = KvSet {
+        key: key.into(),
+        value: "mine".into(),
+        flags,
+    };
     let outcome = cluster.run(Command::Kv(KvCommand::Lock(set, SESSION.to_string())));
     assert_eq!(outcome, Outcome::Flag(true));
 }
@@ -194,30 +286,50 @@ fn pass_steps(cluster: &mut Cluster, id: Index, steps: u64) {
 }
 
 fn undo(target: KeyOrPrefix, index: Index) -> Command {
-    Command::History(HistoryCommand::Undo { target, index: Some(index), cas: None })
+    Command::History(HistoryCommand::Undo {
+        target,
+        index: Some(index),
+        cas: None,
+    })
 }
 
 #[test]
 fn no_push_undo_or_partial_restore_changes_a_lock_or_a_semaphore() {
-    let edits = [edit("a/1", ""), edit("a/leader", "theirs"), edit("a/s/.lock", "")];
+    let edits = [
+        edit("a/1", ""),
+        edit("a/leader", "theirs"),
+        edit("a/s/.lock", ""),
+    ];
     let scope = RestoreScope::Keys("a/".into());
     for command in [
         finish("a/", 0, &edits, &[]),
         finish("a/", 0, &edits, &["n1"]),
         undo(KeyOrPrefix::prefix("a/"), Index(2)),
-        Command::Backup(BackupCommand::Finish { id: 1, bytes: 0, scope }),
+        Command::Backup(BackupCommand::Finish {
+            id: 1,
+            bytes: 0,
+            scope,
+        }),
     ] {
         let mut cluster = with_session(LEVEL_LOCKS);
         acquire(&mut cluster, "a/leader", 0);
         acquire(&mut cluster, "a/s/contender", SEMAPHORE_FLAGS);
-        let list = KvSet { key: "a/s/.lock".into(), value: "[]".into(), flags: SEMAPHORE_FLAGS };
+        let list = KvSet {
+            key: "a/s/.lock".into(),
+            value: "[]".into(),
+            flags: SEMAPHORE_FLAGS,
+        };
         cluster.run(Command::Kv(KvCommand::Set(list)));
         let held = cluster.read(query::held_keys("a/".into()));
         assert_eq!(text(&held), "a/leader=mine a/s/.lock=[] a/s/contender=mine");
         cluster.run(command.clone());
         let id = cluster.store.view().index();
         pass_steps(&mut cluster, id, 2);
-        assert_eq!(cluster.read(query::kv_list("a/".into())), held, "{command:?}");
+        assert_eq!(
+            cluster.read(query::kv_list("a/".into())),
+            held,
+            "{command:?}"
+        );
 
         cluster.run(Command::Session(SessionCommand::Destroy(SESSION)));
         assert_eq!(cluster.read(query::held_keys("a/".into())), []);
@@ -248,7 +360,11 @@ fn a_lock_that_is_acquired_during_a_rollout_outlasts_its_last_step_and_its_rollb
         pass_steps(&mut cluster, id, 1);
         cluster.run(stop());
         assert_eq!(cluster.keys(), "a/1=old a/2=mine", "{end}");
-        let error = cluster.read(query::rollouts("a/".into()))[0].end.clone().unwrap().error;
+        let error = cluster.read(query::rollouts("a/".into()))[0]
+            .end
+            .clone()
+            .unwrap()
+            .error;
         assert!(error.contains("a/2"), "{error}");
     }
 }
@@ -259,10 +375,19 @@ fn the_rule_for_locks_begins_with_its_level() {
     acquire(&mut cluster, "a/2", 0);
     acquire(&mut cluster, "a/3", 0);
     cluster.run(finish("a/", 0, &[edit("a/2", "")], &[]));
-    cluster.run(finish("a/", 0, &[edit("a/1", "new"), edit("a/3", "")], &["n1"]));
+    cluster.run(finish(
+        "a/",
+        0,
+        &[edit("a/1", "new"), edit("a/3", "")],
+        &["n1"],
+    ));
     let id = cluster.store.view().index();
     cluster.run(Command::System(SystemCommand::Level(LEVEL_LOCKS)));
     pass_steps(&mut cluster, id, 2);
     assert_eq!(cluster.keys(), "a/1=new a/3=mine");
-    assert_refused(&mut cluster, undo(KeyOrPrefix::key("a/3"), Index(2)), "is a held lock");
+    assert_refused(
+        &mut cluster,
+        undo(KeyOrPrefix::key("a/3"), Index(2)),
+        "is a held lock",
+    );
 }

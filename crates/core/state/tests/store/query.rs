@@ -12,7 +12,12 @@ use tribune_state::session::SessionQuery;
 use tribune_state::{Query, Rights, Store};
 
 fn fits<T>(typed: TypedQuery<T, impl Into<Query>>) -> bool {
-    (typed.rows)(&Store::default().view().body(&typed.query.into(), &Rights::All)).is_some()
+    (typed.rows)(
+        &Store::default()
+            .view()
+            .body(&typed.query.into(), &Rights::All),
+    )
+    .is_some()
 }
 
 #[test]
@@ -27,5 +32,8 @@ fn the_state_answers_each_query_with_its_type() {
     assert!(fits(instances(ServiceRead::default())) && fits(statuses(ServiceRead::default())));
     assert!(fits(virtual_address("a".into())) && fits(node_checks("a".into())));
     assert!(fits(service_checks("a".into())) && fits(checks_in("any".into())));
-    assert!(!fits(TypedQuery { query: Query::System, rows: nodes().rows }));
+    assert!(!fits(TypedQuery {
+        query: Query::System,
+        rows: nodes().rows
+    }));
 }

@@ -41,8 +41,13 @@ pub enum PowerLoss {
 }
 
 /// All variants.
-pub const POWER_LOSSES: [PowerLoss; 5] =
-    [PowerLoss::Lost, PowerLoss::Kept, PowerLoss::Prefix, PowerLoss::Reordered, PowerLoss::Torn];
+pub const POWER_LOSSES: [PowerLoss; 5] = [
+    PowerLoss::Lost,
+    PowerLoss::Kept,
+    PowerLoss::Prefix,
+    PowerLoss::Reordered,
+    PowerLoss::Torn,
+];
 
 /// The number of changes to a file that a power loss affected.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,7 +75,10 @@ impl File {
 
     pub fn write(&mut self, offset: usize, bytes: &[u8]) {
         self.live.write(offset, bytes);
-        self.unsynced.push(Change::Write { offset, bytes: bytes.to_vec() });
+        self.unsynced.push(Change::Write {
+            offset,
+            bytes: bytes.to_vec(),
+        });
     }
 
     pub fn resize(&mut self, len: usize) {
@@ -102,9 +110,11 @@ impl File {
             };
             let step = bytes.len().min(SECTOR_BYTES).div_ceil(2).max(1);
             let halves = (offset..).step_by(step).zip(bytes.chunks(step));
-            self.unsynced.extend(
-                halves.map(|(offset, half)| Change::Write { offset, bytes: half.to_vec() }),
-            );
+            self.unsynced
+                .extend(halves.map(|(offset, half)| Change::Write {
+                    offset,
+                    bytes: half.to_vec(),
+                }));
         }
     }
 
@@ -207,9 +217,17 @@ mod tests {
             let kept = file.read(0, 4096);
             assert_eq!(kept.len(), 4096);
             for sector in kept.chunks(SECTOR_BYTES).skip(1).take(3) {
-                assert!(sector.iter().all(|byte| *byte == sector[0]), "torn inside a sector");
+                assert!(
+                    sector.iter().all(|byte| *byte == sector[0]),
+                    "torn inside a sector"
+                );
             }
-            assert!(kept[..100].iter().chain(&kept[2100..]).all(|byte| *byte == 1));
+            assert!(
+                kept[..100]
+                    .iter()
+                    .chain(&kept[2100..])
+                    .all(|byte| *byte == 1)
+            );
         }
         assert!(torn > 10);
     }

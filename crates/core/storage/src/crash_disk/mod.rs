@@ -57,7 +57,9 @@ impl CrashDisk {
     /// A copy after the worst kind of power loss.
     pub fn after_power_loss(&self, rng: &mut TestRng) -> CrashDisk {
         let after = self.after_kill();
-        after.state().uneven_power_loss(TestRng::new(rng.below(u64::MAX)));
+        after
+            .state()
+            .uneven_power_loss(TestRng::new(rng.below(u64::MAX)));
         after
     }
 }

@@ -157,7 +157,10 @@ impl DiskState {
     /// Simulates a power loss and a restart of the machine.
     pub fn power_loss(&mut self) {
         let kind = POWER_LOSSES[self.rng.place(POWER_LOSSES.len())];
-        let mut all = DiskStats { names_lost: self.lose_names(kind), ..DiskStats::default() };
+        let mut all = DiskStats {
+            names_lost: self.lose_names(kind),
+            ..DiskStats::default()
+        };
         for file in self.files.values_mut() {
             let counts = file.power_loss(kind, &mut self.rng);
             all.writes_lost += counts.lost;
@@ -220,8 +223,12 @@ impl DiskState {
 
     /// Removes files without a name.
     fn sweep(&mut self) {
-        let named: BTreeSet<u64> =
-            self.names.values().chain(self.durable_names.values()).copied().collect_set();
+        let named: BTreeSet<u64> = self
+            .names
+            .values()
+            .chain(self.durable_names.values())
+            .copied()
+            .collect_set();
         self.files.retain(|file, _| named.contains(file));
     }
 
@@ -280,12 +287,19 @@ impl DiskState {
 
     fn file(&self, name: &str) -> Result<&File, DiskError> {
         let file = self.names.get(name).and_then(|file| self.files.get(file));
-        file.ok_or_else(|| DiskError::NotFound { name: name.to_owned() })
+        file.ok_or_else(|| DiskError::NotFound {
+            name: name.to_owned(),
+        })
     }
 
     fn file_mut(&mut self, name: &str) -> Result<&mut File, DiskError> {
-        let file = self.names.get(name).and_then(|file| self.files.get_mut(file));
-        file.ok_or_else(|| DiskError::NotFound { name: name.to_owned() })
+        let file = self
+            .names
+            .get(name)
+            .and_then(|file| self.files.get_mut(file));
+        file.ok_or_else(|| DiskError::NotFound {
+            name: name.to_owned(),
+        })
     }
 
     pub(super) fn list(&mut self) -> Result<Vec<String>, DiskError> {
@@ -311,14 +325,19 @@ impl DiskState {
     pub(super) fn create(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
         self.enter(Call::Write, "create", name)?;
         if self.names.contains_key(name) {
-            return Err(DiskError::Exists { name: name.to_owned() });
+            return Err(DiskError::Exists {
+                name: name.to_owned(),
+            });
         }
         self.claim(len)?;
         self.next += 1;
         let file = self.next;
         self.files.insert(file, File::new(position(len)));
         self.names.insert(name.to_owned(), file);
-        self.unsynced_names.push(NameChange::Link { name: name.to_owned(), file });
+        self.unsynced_names.push(NameChange::Link {
+            name: name.to_owned(),
+            file,
+        });
         Ok(())
     }
 
@@ -338,8 +357,11 @@ impl DiskState {
         let end = at.saturating_add(bytes.len() as u64);
         let growth = end.saturating_sub(self.file(name)?.live.len() as u64);
         self.claim(growth)?;
-        if let Some(Fault::FullDisk { calls: 0, times: times @ 1.., seed }) =
-            &mut self.faults.planned
+        if let Some(Fault::FullDisk {
+            calls: 0,
+            times: times @ 1..,
+            seed,
+        }) = &mut self.faults.planned
         {
             *times -= 1;
             let part = TestRng::new(*seed).place(bytes.len() + 1);
@@ -353,7 +375,10 @@ impl DiskState {
     pub(super) fn sync(&mut self, name: &str) -> Result<(), DiskError> {
         if let Err(error) = self.enter(Call::Sync, "sync", name) {
             if matches!(error, DiskError::SyncFailed { .. })
-                && let Some(file) = self.names.get(name).and_then(|file| self.files.get_mut(file))
+                && let Some(file) = self
+                    .names
+                    .get(name)
+                    .and_then(|file| self.files.get_mut(file))
             {
                 file.sync_failed(&mut self.rng);
             }
@@ -364,7 +389,10 @@ impl DiskState {
             Some(Fault::SyncFailure { calls: 0 }) => {
                 self.file_mut(name)?.lose_changes();
                 let text = "the sectors are lost".to_owned();
-                return Err(DiskError::SyncFailed { name: name.to_owned(), text });
+                return Err(DiskError::SyncFailed {
+                    name: name.to_owned(),
+                    text,
+                });
             }
             _ => self.file_mut(name)?.sync(),
         }
@@ -383,18 +411,25 @@ impl DiskState {
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
         self.enter(Call::Write, "rename", from)?;
         let file = self.names.remove(from);
-        let file = file.ok_or_else(|| DiskError::NotFound { name: from.to_owned() })?;
+        let file = file.ok_or_else(|| DiskError::NotFound {
+            name: from.to_owned(),
+        })?;
         self.names.insert(to.to_owned(), file);
         let (from, to) = (from.to_owned(), to.to_owned());
-        self.unsynced_names.push(NameChange::Move { from, to, file });
+        self.unsynced_names
+            .push(NameChange::Move { from, to, file });
         Ok(())
     }
 
     pub(super) fn remove(&mut self, name: &str) -> Result<(), DiskError> {
         self.enter(Call::Write, "remove", name)?;
         let removed = self.names.remove(name);
-        removed.ok_or_else(|| DiskError::NotFound { name: name.to_owned() })?;
-        self.unsynced_names.push(NameChange::Unlink { name: name.to_owned() });
+        removed.ok_or_else(|| DiskError::NotFound {
+            name: name.to_owned(),
+        })?;
+        self.unsynced_names.push(NameChange::Unlink {
+            name: name.to_owned(),
+        });
         Ok(())
     }
 
@@ -427,7 +462,11 @@ impl NameChange {
 }
 
 fn failed(call: &'static str, name: &str, text: &str) -> DiskError {
-    DiskError::Io { call, name: name.to_owned(), text: text.to_owned() }
+    DiskError::Io {
+        call,
+        name: name.to_owned(),
+        text: text.to_owned(),
+    }
 }
 
 /// Converts an offset. No file is longer than the memory.

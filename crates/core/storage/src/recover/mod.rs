@@ -59,7 +59,13 @@ pub(crate) fn run(
             disk.remove(&name)?;
         }
     }
-    let Some(FoundLog { stale, scan, state, mut recovered }) = find(disk, options)? else {
+    let Some(FoundLog {
+        stale,
+        scan,
+        state,
+        mut recovered,
+    }) = find(disk, options)?
+    else {
         return create_log(disk, options);
     };
     // Remove them from the end, and sync after each: a crash must not leave a gap in the numbers,
@@ -94,11 +100,15 @@ struct FoundLog {
 fn find(disk: &dyn Disk, options: &WalOptions) -> Result<Option<FoundLog>, OpenError> {
     let mut report = RecoveryReport::default();
     let names = disk.list()?;
-    let mut numbers: Vec<u64> =
-        names.iter().filter_map(|name| segment_file::number_of(name)).collect();
+    let mut numbers: Vec<u64> = names
+        .iter()
+        .filter_map(|name| segment_file::number_of(name))
+        .collect();
     if numbers.is_empty() {
         return match snapshot_file::list(disk)?.into_iter().next() {
-            Some(newest) => Err(OpenError::LogMissing { snapshot: newest.file }),
+            Some(newest) => Err(OpenError::LogMissing {
+                snapshot: newest.file,
+            }),
             None => Ok(None),
         };
     }
@@ -108,8 +118,18 @@ fn find(disk: &dyn Disk, options: &WalOptions) -> Result<Option<FoundLog>, OpenE
     let mut scan = scan(disk, options, &numbers, covered_index)?;
     let (state, entries) = scan.combine(snapshot.as_ref().map(|found| &found.0), &report)?;
     report.segments = state.segments.count();
-    let recovered = RecoveredLog { hard_state: state.hard_state, snapshot, entries, report };
-    Ok(Some(FoundLog { stale, scan, state, recovered }))
+    let recovered = RecoveredLog {
+        hard_state: state.hard_state,
+        snapshot,
+        entries,
+        report,
+    };
+    Ok(Some(FoundLog {
+        stale,
+        scan,
+        state,
+        recovered,
+    }))
 }
 
 fn create_log(
@@ -118,7 +138,15 @@ fn create_log(
 ) -> Result<(LogState, RecoveredLog), OpenError> {
     let state = LogState::new(Segments::create(disk, options)?);
     let (hard_state, report) = (HardState::default(), RecoveryReport::default());
-    Ok((state, RecoveredLog { hard_state, snapshot: None, entries: Vec::new(), report }))
+    Ok((
+        state,
+        RecoveredLog {
+            hard_state,
+            snapshot: None,
+            entries: Vec::new(),
+            report,
+        },
+    ))
 }
 
 /// Opens the newest intact snapshot.
@@ -148,7 +176,9 @@ fn newest_snapshot(
 /// interrupts a compaction. [`Scan::combine`] checks whether the rest of the log is complete.
 fn split_stale(numbers: &mut Vec<u64>) -> Vec<u64> {
     numbers.order();
-    let gap = numbers.windows(2).rposition(|pair| matches!(pair, [a, b] if a + 1 != *b));
+    let gap = numbers
+        .windows(2)
+        .rposition(|pair| matches!(pair, [a, b] if a + 1 != *b));
     let kept = gap.map_or(0, |at| at + 1);
     let rest = numbers.split_off(kept);
     std::mem::replace(numbers, rest)
@@ -180,12 +210,18 @@ fn scan(
     numbers: &[u64],
     covered_index: u64,
 ) -> Result<Scan, OpenError> {
-    let mut scan = Scan { covered_index, ..Scan::default() };
+    let mut scan = Scan {
+        covered_index,
+        ..Scan::default()
+    };
     for number in numbers {
         let file = segment_file::name(*number);
         let bytes = read_whole(disk, &file, segments::segment_file_bytes_max(options))?;
         let (salt, capacity_bytes) = match segment_file::decode_header(&bytes, *number) {
-            SegmentHeader::Valid { salt, capacity_bytes } => (salt, capacity_bytes),
+            SegmentHeader::Valid {
+                salt,
+                capacity_bytes,
+            } => (salt, capacity_bytes),
             SegmentHeader::NewerVersion(found) => {
                 return Err(OpenError::NewerVersion { file, found });
             }
@@ -224,10 +260,19 @@ impl Scan {
                 older.for_each(|segment| segment.supersede(first_index));
             }
             self.apply(&header.meta, entries, file, offset)?;
-            self.last = Some((header.meta, Position { segment: found.number, offset }));
+            self.last = Some((
+                header.meta,
+                Position {
+                    segment: found.number,
+                    offset,
+                },
+            ));
             offset += header.frame_bytes() as u64;
             found.add_frame(offset, last_index);
-            self.end = Position { segment: found.number, offset };
+            self.end = Position {
+                segment: found.number,
+                offset,
+            };
             self.frames += 1;
         }
         if let Some(synced) = synced_past(&found, bytes, offset, self.end) {
@@ -235,7 +280,11 @@ impl Scan {
         }
         if self.segments.is_empty() && self.frames == 0 && found.number != 1 {
             // Compaction keeps at least one batch, because it contains the hard state.
-            return Err(corrupt(file, offset, "the first batch of the log is missing"));
+            return Err(corrupt(
+                file,
+                offset,
+                "the first batch of the log is missing",
+            ));
         }
         if self.frames > before || self.segments.is_empty() {
             self.garbage_end = non_zero_end(bytes, offset);
@@ -250,9 +299,16 @@ impl Scan {
     fn damaged_batch(&self, synced: Position, file: &str, offset: u64) -> OpenError {
         let reason = "a later batch proves that this one was durable";
         if self.last.is_none() || synced.segment == self.end.segment {
-            let at = if self.last.is_none() { offset } else { self.end.offset };
-            let file =
-                if self.last.is_none() { file } else { &segment_file::name(self.end.segment) };
+            let at = if self.last.is_none() {
+                offset
+            } else {
+                self.end.offset
+            };
+            let file = if self.last.is_none() {
+                file
+            } else {
+                &segment_file::name(self.end.segment)
+            };
             return corrupt(file, at, reason);
         }
         corrupt(&segment_file::name(synced.segment), FRAMES_OFFSET, reason)
@@ -270,7 +326,11 @@ impl Scan {
             // The first frame follows a compacted part of the log, or is the first of all.
             let first = number == 1 && offset == FRAMES_OFFSET;
             let begins = !first || (meta.number == 1 && meta.synced == Position::default());
-            return if begins { Ok(()) } else { Err(corrupt(file, offset, OUT_OF_PLACE)) };
+            return if begins {
+                Ok(())
+            } else {
+                Err(corrupt(file, offset, OUT_OF_PLACE))
+            };
         };
         if meta.number == last.number + 1 && meta.synced == self.end {
             return Ok(());
@@ -308,11 +368,18 @@ impl Scan {
         }
         let kept = to_usize(before.saturating_sub(base_index));
         if kept > self.entries.len() {
-            return Err(corrupt(file, offset, "its entries do not follow those before"));
+            return Err(corrupt(
+                file,
+                offset,
+                "its entries do not follow those before",
+            ));
         }
         self.entries.truncate(kept);
         let covered = entries.partition_point(|entry| entry.index <= self.covered_index);
-        entries.iter_mut().take(covered).for_each(|entry| drop(std::mem::take(&mut entry.data)));
+        entries
+            .iter_mut()
+            .take(covered)
+            .for_each(|entry| drop(std::mem::take(&mut entry.data)));
         self.entries.extend(entries);
         Ok(())
     }
@@ -329,7 +396,11 @@ impl Scan {
         let log_start_index = self.base_index.unwrap_or(0).max(meta.floor_index);
         if snapshot_index < log_start_index {
             let damaged = report.damaged_snapshots.clone();
-            return Err(OpenError::SnapshotMissing { log_start_index, snapshot_index, damaged });
+            return Err(OpenError::SnapshotMissing {
+                log_start_index,
+                snapshot_index,
+                damaged,
+            });
         }
         let base_index = self.base_index.unwrap_or(snapshot_index);
         let log_last_index = base_index.saturating_add(self.entries.len() as u64);
@@ -340,7 +411,11 @@ impl Scan {
         let foreign = snapshot_index > log_last_index
             || at_snapshot.is_some_and(|entry| entry.term != snapshot_term);
         let mut entries = std::mem::take(&mut self.entries);
-        let entries = if foreign { Vec::new() } else { entries.split_off(covered) };
+        let entries = if foreign {
+            Vec::new()
+        } else {
+            entries.split_off(covered)
+        };
         let last_index = snapshot_index.saturating_add(entries.len() as u64);
         let hard_state = raise(meta.hard_state, snapshot_index, snapshot_term);
         if hard_state.commit > last_index {
@@ -359,7 +434,11 @@ impl Scan {
             frames: meta.number,
             synced: self.end,
             hard_state,
-            floor_index: if foreign { snapshot_index } else { meta.floor_index },
+            floor_index: if foreign {
+                snapshot_index
+            } else {
+                meta.floor_index
+            },
             compacted_index: snapshot_index,
             last_index,
             closed: self.last.is_none() || meta.flags & FLAG_CLOSING != 0,
@@ -376,9 +455,16 @@ const OUT_OF_PLACE: &str = "the batch that belongs here is missing";
 fn raise(hard_state: HardState, index: u64, term: u64) -> HardState {
     let commit = hard_state.commit.max(index);
     if hard_state.term < term {
-        HardState { term, vote: 0, commit }
+        HardState {
+            term,
+            vote: 0,
+            commit,
+        }
     } else {
-        HardState { commit, ..hard_state }
+        HardState {
+            commit,
+            ..hard_state
+        }
     }
 }
 
@@ -406,7 +492,11 @@ fn repair(
         disk.sync(&file)?;
     }
     if garbage_end > end {
-        report.torn_tail = Some(TornTail { file, offset: end, bytes: garbage_end - end });
+        report.torn_tail = Some(TornTail {
+            file,
+            offset: end,
+            bytes: garbage_end - end,
+        });
     }
     Ok(())
 }
@@ -426,9 +516,10 @@ fn read_frame(
         HeaderRead::Valid(header) => {
             Ok(frame::decode_body(&header, rest, location).map(|entries| (header, entries)))
         }
-        HeaderRead::NewerVersion(found) => {
-            Err(OpenError::NewerVersion { file: file.to_owned(), found })
-        }
+        HeaderRead::NewerVersion(found) => Err(OpenError::NewerVersion {
+            file: file.to_owned(),
+            found,
+        }),
         HeaderRead::Invalid => Ok(None),
     }
 }
@@ -437,12 +528,14 @@ fn read_frame(
 /// the log was durable. Such a header is proof even if its own body is damaged.
 fn synced_past(segment: &Segment, bytes: &[u8], from: u64, end: Position) -> Option<Position> {
     let stop = to_usize(non_zero_end(bytes, from));
-    (to_usize(from)..stop).step_by(FRAME_ALIGN_BYTES).find_map(|at| {
-        match frame::decode_header(bytes.get(at..)?, segment.location(at as u64)) {
-            HeaderRead::Valid(header) if header.meta.synced > end => Some(header.meta.synced),
-            _ => None,
-        }
-    })
+    (to_usize(from)..stop)
+        .step_by(FRAME_ALIGN_BYTES)
+        .find_map(
+            |at| match frame::decode_header(bytes.get(at..)?, segment.location(at as u64)) {
+                HeaderRead::Valid(header) if header.meta.synced > end => Some(header.meta.synced),
+                _ => None,
+            },
+        )
 }
 
 /// The end of the non-zero bytes at or after `offset`.
@@ -457,20 +550,31 @@ fn non_zero_end(bytes: &[u8], offset: u64) -> u64 {
     let start = block * BLOCK.len();
     let tail = rest.get(start..).unwrap_or_default();
     let tail = tail.get(..BLOCK.len().min(tail.len())).unwrap_or_default();
-    let last = tail.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
+    let last = tail
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(0, |at| at + 1);
     offset + (start + last) as u64
 }
 
 fn read_whole(disk: &dyn Disk, file: &str, bytes_max: usize) -> Result<Vec<u8>, OpenError> {
     let len = to_usize(disk.len(file)?);
     if len > bytes_max {
-        return Err(corrupt(file, bytes_max as u64, "it exceeds the maximum length of a log file"));
+        return Err(corrupt(
+            file,
+            bytes_max as u64,
+            "it exceeds the maximum length of a log file",
+        ));
     }
     Ok(disk.read(file, 0, len)?)
 }
 
 fn corrupt(file: &str, offset: u64, reason: &'static str) -> OpenError {
-    OpenError::Corrupt { file: file.to_owned(), offset, reason }
+    OpenError::Corrupt {
+        file: file.to_owned(),
+        offset,
+        reason,
+    }
 }
 
 #[cfg(test)]

@@ -22,11 +22,19 @@ fn options() -> WalOptions {
 }
 
 fn batch(entries: Vec<LogEntry>) -> Batch {
-    Batch { entries, ..Batch::default() }
+    Batch {
+        entries,
+        ..Batch::default()
+    }
 }
 
 fn entry(index: u64, bytes: usize) -> LogEntry {
-    LogEntry { index, term: 1, kind: 0, data: Bytes::from(vec![0xa7; bytes]) }
+    LogEntry {
+        index,
+        term: 1,
+        kind: 0,
+        data: Bytes::from(vec![0xa7; bytes]),
+    }
 }
 
 fn open(disk: &CrashDisk) -> Result<(Wal<CrashDisk>, RecoveredLog), OpenError> {
@@ -62,7 +70,11 @@ fn flip(disk: &CrashDisk, file: &str, offset: u64) -> CrashDisk {
 #[track_caller]
 fn assert_corrupt(disk: &CrashDisk, file: &str, offset: u64) {
     match open(disk) {
-        Err(OpenError::Corrupt { file: found, offset: at, .. }) => {
+        Err(OpenError::Corrupt {
+            file: found,
+            offset: at,
+            ..
+        }) => {
             assert_eq!((found.as_str(), at), (file, offset));
         }
         other => panic!("{file} at {offset}: {other:?}"),
@@ -101,7 +113,10 @@ fn a_cut_end_stays_cut_and_the_log_goes_on() {
     let (mut wal, _) = open(&damaged).unwrap();
     wal.append(&batch(vec![entry(3, 10)])).unwrap();
     let (_, recovered) = open(&wal.disk).unwrap();
-    assert_eq!(recovered.entries, [entry(1, 200), entry(2, 200), entry(3, 10)]);
+    assert_eq!(
+        recovered.entries,
+        [entry(1, 200), entry(2, 200), entry(3, 10)]
+    );
     assert_eq!(recovered.report.torn_tail, None);
 }
 
@@ -154,8 +169,15 @@ fn a_missing_segment_refuses() {
         let mut lost = wal.disk.after_kill();
         lost.remove(name).unwrap();
         let refused = open(&lost).unwrap_err();
-        assert!(matches!(refused, OpenError::SnapshotMissing { .. }), "{name}: {refused}");
-        assert_eq!(lost.list().unwrap().len(), names.len() - 1, "nothing was removed");
+        assert!(
+            matches!(refused, OpenError::SnapshotMissing { .. }),
+            "{name}: {refused}"
+        );
+        assert_eq!(
+            lost.list().unwrap().len(),
+            names.len() - 1,
+            "nothing was removed"
+        );
     }
 }
 
@@ -163,9 +185,17 @@ fn a_missing_segment_refuses() {
 fn a_log_file_that_is_too_long_is_not_read() {
     let (wal, _) = log_of(1, 10);
     let mut grown = wal.disk.after_kill();
-    grown.truncate(FIRST, segments::segment_file_bytes_max(&options()) as u64 + 1).unwrap();
+    grown
+        .truncate(
+            FIRST,
+            segments::segment_file_bytes_max(&options()) as u64 + 1,
+        )
+        .unwrap();
     let refused = open(&grown).unwrap_err().to_string();
-    assert!(refused.ends_with("it exceeds the maximum length of a log file"), "{refused}");
+    assert!(
+        refused.ends_with("it exceeds the maximum length of a log file"),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -179,7 +209,12 @@ fn a_value_that_holds_batches_of_this_very_log_is_never_taken_for_one() {
     }
     let entries = (0..8).map(|pad| {
         let data = Bytes::from([vec![0; pad], data[..400].to_vec()].concat());
-        LogEntry { index: 3 + pad as u64, term: 1, kind: 0, data }
+        LogEntry {
+            index: 3 + pad as u64,
+            term: 1,
+            kind: 0,
+            data,
+        }
     });
     let entries: Vec<LogEntry> = entries.collect();
     let start = starts[1].1 + (starts[1].1 - starts[0].1);
@@ -200,14 +235,24 @@ fn a_newer_format_is_not_reported_as_damage() {
     header[40..].copy_from_slice(&crc.to_le_bytes());
     newer.write(FIRST, 0, &header).unwrap();
     let refused = open(&newer).unwrap_err();
-    assert_eq!(refused, OpenError::NewerVersion { file: FIRST.into(), found: 9 });
+    assert_eq!(
+        refused,
+        OpenError::NewerVersion {
+            file: FIRST.into(),
+            found: 9
+        }
+    );
 }
 
 /// A log of 40 entries with snapshots at 10 and 20, compacted through the older one.
 fn with_snapshots() -> Wal<CrashDisk> {
     let (mut wal, _) = log_of(40, 900);
     for index in [10, 20] {
-        let meta = SnapshotMeta { index, term: 1, extra: Vec::new() };
+        let meta = SnapshotMeta {
+            index,
+            term: 1,
+            extra: Vec::new(),
+        };
         snapshot_file::write(&mut wal.disk, &meta, [vec![1; 100]]).unwrap();
     }
     assert!(wal.compact(10).unwrap() > 0);
@@ -215,7 +260,11 @@ fn with_snapshots() -> Wal<CrashDisk> {
 }
 
 fn snapshots(disk: &CrashDisk) -> Vec<String> {
-    snapshot_file::list(disk).unwrap().into_iter().map(|found| found.file).collect()
+    snapshot_file::list(disk)
+        .unwrap()
+        .into_iter()
+        .map(|found| found.file)
+        .collect()
 }
 
 #[test]
@@ -232,16 +281,33 @@ fn a_damaged_newest_snapshot_falls_back_to_the_older_one_and_the_log() {
 #[test]
 fn a_damaged_snapshot_of_the_leader_falls_back_to_the_log_until_the_log_is_reset() {
     let mut wal = with_snapshots();
-    let meta = SnapshotMeta { index: 100, term: 2, extra: Vec::new() };
+    let meta = SnapshotMeta {
+        index: 100,
+        term: 2,
+        extra: Vec::new(),
+    };
     snapshot_file::tests::download(&mut wal.disk, &meta, [vec![1; 100]]).unwrap();
     let newest = snapshots(&wal.disk)[0].clone();
     let (_, recovered) = open(&flip(&wal.disk, &newest, 80)).unwrap();
     assert_eq!(recovered.snapshot.map(|(meta, _)| meta.index), Some(20));
     assert_eq!(recovered.entries.len(), 20);
 
-    wal.append(&Batch { reset: Some(100), ..Batch::default() }).unwrap();
+    wal.append(&Batch {
+        reset: Some(100),
+        ..Batch::default()
+    })
+    .unwrap();
     let refused = open(&flip(&wal.disk, &newest, 80)).unwrap_err();
-    assert!(matches!(refused, OpenError::SnapshotMissing { snapshot_index: 20, .. }), "{refused}");
+    assert!(
+        matches!(
+            refused,
+            OpenError::SnapshotMissing {
+                snapshot_index: 20,
+                ..
+            }
+        ),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -252,8 +318,20 @@ fn without_a_usable_snapshot_the_error_lists_the_damaged_ones() {
         disk = flip(&disk, &file, 80);
     }
     let refused = open(&disk).unwrap_err();
-    assert!(matches!(refused, OpenError::SnapshotMissing { snapshot_index: 0, .. }), "{refused}");
-    assert!(refused.to_string().contains("(tried: snapshot \"snap-"), "{refused}");
+    assert!(
+        matches!(
+            refused,
+            OpenError::SnapshotMissing {
+                snapshot_index: 0,
+                ..
+            }
+        ),
+        "{refused}"
+    );
+    assert!(
+        refused.to_string().contains("(tried: snapshot \"snap-"),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -264,7 +342,16 @@ fn compaction_removes_the_older_snapshot_only_if_the_newest_is_intact() {
     assert!(wal.compact(20).unwrap() > 0);
     assert_eq!(snapshots(&wal.disk), [newest.as_str()]);
     let refused = open(&flip(&wal.disk, &newest, 80)).unwrap_err();
-    assert!(matches!(refused, OpenError::SnapshotMissing { snapshot_index: 0, .. }), "{refused}");
+    assert!(
+        matches!(
+            refused,
+            OpenError::SnapshotMissing {
+                snapshot_index: 0,
+                ..
+            }
+        ),
+        "{refused}"
+    );
 
     let (mut wal, _) = Wal::open(damaged, options()).unwrap();
     let refused = wal.compact(20).unwrap_err();
@@ -276,7 +363,12 @@ fn compaction_removes_the_older_snapshot_only_if_the_newest_is_intact() {
 #[test]
 fn snapshots_without_a_log_refuse() {
     let mut disk = with_snapshots().disk.after_kill();
-    for name in disk.list().unwrap().iter().filter(|name| name.starts_with("wal-")) {
+    for name in disk
+        .list()
+        .unwrap()
+        .iter()
+        .filter(|name| name.starts_with("wal-"))
+    {
         disk.remove(name).unwrap();
     }
     assert!(matches!(open(&disk), Err(OpenError::LogMissing { .. })));
@@ -285,12 +377,28 @@ fn snapshots_without_a_log_refuse() {
 #[test]
 fn committed_entries_that_are_missing_refuse() {
     let (mut wal, _) = log_of(3, 10);
-    let hard_state = Some(HardState { term: 1, vote: 0, commit: 3 });
-    wal.append(&Batch { hard_state, ..Batch::default() }).unwrap();
-    let meta = SnapshotMeta { index: 2, term: 7, extra: Vec::new() };
+    let hard_state = Some(HardState {
+        term: 1,
+        vote: 0,
+        commit: 3,
+    });
+    wal.append(&Batch {
+        hard_state,
+        ..Batch::default()
+    })
+    .unwrap();
+    let meta = SnapshotMeta {
+        index: 2,
+        term: 7,
+        extra: Vec::new(),
+    };
     snapshot_file::write(&mut wal.disk, &meta, []).unwrap();
     let refused = open(&wal.disk).unwrap_err();
-    let expected = OpenError::EntriesMissing { last_index: 2, commit_index: 3, damaged: vec![] };
+    let expected = OpenError::EntriesMissing {
+        last_index: 2,
+        commit_index: 3,
+        damaged: vec![],
+    };
     assert_eq!(refused, expected);
 }
 
@@ -298,7 +406,12 @@ fn committed_entries_that_are_missing_refuse() {
 fn temporary_files_of_a_crashed_process_are_removed() {
     let (wal, _) = log_of(2, 10);
     let mut disk = wal.disk.after_kill();
-    for name in ["tmp-snap", "tmp-snap-download", "tmp-wal-inline", "tmp-wal-prefill"] {
+    for name in [
+        "tmp-snap",
+        "tmp-snap-download",
+        "tmp-wal-inline",
+        "tmp-wal-prefill",
+    ] {
         disk.create(name, 10).unwrap();
     }
     disk.create("other-file", 10).unwrap();
@@ -355,9 +468,18 @@ struct Scribble {
 
 fn scribbles() -> impl Strategy<Value = Vec<Scribble>> {
     let bytes = prop::collection::vec(prop_oneof![Just(0u8), any::<u8>()], 1..60);
-    let one = (any::<prop::sample::Index>(), any::<prop::sample::Index>(), bytes, 0..20u8);
-    let one =
-        one.prop_map(|(file, offset, bytes, cut)| Scribble { file, offset, bytes, cut: cut == 0 });
+    let one = (
+        any::<prop::sample::Index>(),
+        any::<prop::sample::Index>(),
+        bytes,
+        0..20u8,
+    );
+    let one = one.prop_map(|(file, offset, bytes, cut)| Scribble {
+        file,
+        offset,
+        bytes,
+        cut: cut == 0,
+    });
     prop::collection::vec(one, 1..4)
 }
 

@@ -32,9 +32,18 @@ impl SnapshotDownload {
     pub fn new(index: u64, term: u64, file_bytes: u64) -> Result<SnapshotDownload, SnapshotError> {
         if file_bytes > DOWNLOAD_BYTES_MAX {
             let (what, bytes_max) = ("file", DOWNLOAD_BYTES_MAX);
-            return Err(SnapshotError::TooLong { what, bytes: file_bytes, bytes_max });
+            return Err(SnapshotError::TooLong {
+                what,
+                bytes: file_bytes,
+                bytes_max,
+            });
         }
-        Ok(SnapshotDownload { index, term, file_bytes, offset: 0 })
+        Ok(SnapshotDownload {
+            index,
+            term,
+            file_bytes,
+            offset: 0,
+        })
     }
 
     /// The offset of the next part. It is the length of the file once all parts are there.
@@ -56,7 +65,11 @@ impl SnapshotDownload {
     ) -> Result<(), SnapshotError> {
         let (expected, len) = (self.offset, bytes.len() as u64);
         if offset != expected || len == 0 || len > self.file_bytes - expected {
-            return Err(SnapshotError::WrongPart { offset, bytes: bytes.len(), expected });
+            return Err(SnapshotError::WrongPart {
+                offset,
+                bytes: bytes.len(),
+                expected,
+            });
         }
         if offset == 0 {
             remove_if_there(disk, TEMPORARY_NAME)?;

@@ -49,17 +49,29 @@ pub enum SnapshotError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error("snapshot {file:?} is damaged at offset {offset}: {reason}")]
-    Corrupt { file: String, offset: u64, reason: &'static str },
+    Corrupt {
+        file: String,
+        offset: u64,
+        reason: &'static str,
+    },
     #[error("snapshot {file:?} has format {found}, this version reads up to {SNAPSHOT_VERSION}")]
     NewerVersion { file: String, found: u8 },
     #[error("a snapshot's {what} of {bytes} bytes exceeds the limit of {bytes_max}")]
-    TooLong { what: &'static str, bytes: u64, bytes_max: u64 },
+    TooLong {
+        what: &'static str,
+        bytes: u64,
+        bytes_max: u64,
+    },
     /// The server has removed the snapshot, usually because it has written newer ones.
     #[error("there is no snapshot at index {index} and term {term} any more")]
     NotFound { index: u64, term: u64 },
     /// The part does not follow those before it. Ask for the part at `expected`.
     #[error("a part of {bytes} bytes at offset {offset} does not fit, expected offset {expected}")]
-    WrongPart { offset: u64, bytes: usize, expected: u64 },
+    WrongPart {
+        offset: u64,
+        bytes: usize,
+        expected: u64,
+    },
 }
 
 impl SnapshotError {
@@ -87,8 +99,11 @@ pub struct SnapshotName {
 /// # Errors
 /// Of the disk.
 pub fn list(disk: &dyn Disk) -> Result<Vec<SnapshotName>, DiskError> {
-    let mut found: Vec<SnapshotName> =
-        disk.list()?.into_iter().filter_map(|file| parse_name(&file)).collect();
+    let mut found: Vec<SnapshotName> = disk
+        .list()?
+        .into_iter()
+        .filter_map(|file| parse_name(&file))
+        .collect();
     found.order_by(|a, b| b.cmp(a));
     Ok(found)
 }
@@ -151,7 +166,10 @@ pub fn read_part(
 ) -> Result<SnapshotPart, SnapshotError> {
     let file = file_name(index, term);
     let read = disk.len(&file).and_then(|file_bytes| {
-        Ok(SnapshotPart { file_bytes, bytes: disk.read(&file, offset, bytes_max)? })
+        Ok(SnapshotPart {
+            file_bytes,
+            bytes: disk.read(&file, offset, bytes_max)?,
+        })
     });
     read.map_err(|error| match error {
         DiskError::NotFound { .. } => SnapshotError::NotFound { index, term },
@@ -175,7 +193,11 @@ pub(crate) fn remove_before(disk: &mut dyn Disk, index: u64) -> Result<(), DiskE
         SnapshotError::Disk(error) => error,
         damage => {
             let (name, text) = (newest.file.clone(), damage.to_string());
-            DiskError::Io { call: "check", name, text }
+            DiskError::Io {
+                call: "check",
+                name,
+                text,
+            }
         }
     })?;
     for old in old {
@@ -240,7 +262,11 @@ impl SnapshotReader {
         }
         let head = self.take(disk, CHUNK_HEAD_BYTES, "it ends within a chunk")?;
         let mut rest = head.as_slice();
-        match (rest.try_get_u8(), rest.try_get_u32_le(), rest.try_get_u32_le()) {
+        match (
+            rest.try_get_u8(),
+            rest.try_get_u32_le(),
+            rest.try_get_u32_le(),
+        ) {
             (Ok(KIND_CHUNK), Ok(len), Ok(crc)) => {
                 let len = to_usize(u64::from(len));
                 if len > CHUNK_BYTES_MAX {
@@ -273,7 +299,11 @@ impl SnapshotReader {
             Some(fields) if fields.3 <= EXTRA_BYTES_MAX => fields,
             _ => {
                 let reason = "its header is invalid";
-                return Err(SnapshotError::Corrupt { file, offset: 0, reason });
+                return Err(SnapshotError::Corrupt {
+                    file,
+                    offset: 0,
+                    reason,
+                });
             }
         };
         let extra = self.take(disk, extra_bytes, cut)?;
@@ -282,7 +312,11 @@ impl SnapshotReader {
         let is_valid = version == SNAPSHOT_VERSION && crc == crc32c::crc32c(&head).to_le_bytes();
         if !is_valid || file_name(index, term) != name {
             let reason = "its header does not match its checksum or its name";
-            return Err(SnapshotError::Corrupt { file, offset: 0, reason });
+            return Err(SnapshotError::Corrupt {
+                file,
+                offset: 0,
+                reason,
+            });
         }
         let meta = SnapshotMeta { index, term, extra };
         self.checksums = Checksums::new(&meta);
@@ -320,7 +354,11 @@ impl SnapshotReader {
     }
 
     fn corrupt(&self, reason: &'static str) -> SnapshotError {
-        SnapshotError::Corrupt { file: self.file.clone(), offset: self.offset, reason }
+        SnapshotError::Corrupt {
+            file: self.file.clone(),
+            offset: self.offset,
+            reason,
+        }
     }
 }
 
@@ -334,7 +372,11 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn put(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
         self.buffer.extend_from_slice(bytes);
-        if self.buffer.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
+        if self.buffer.len() >= WRITE_BYTES {
+            self.flush()
+        } else {
+            Ok(())
+        }
     }
 
     fn flush(&mut self) -> Result<(), DiskError> {
@@ -342,7 +384,11 @@ impl Writer<'_> {
         let part = self.offset / UNSYNCED_BYTES;
         self.offset += self.buffer.len() as u64;
         self.buffer.clear();
-        if self.offset / UNSYNCED_BYTES > part { self.disk.sync(TEMPORARY_NAME) } else { Ok(()) }
+        if self.offset / UNSYNCED_BYTES > part {
+            self.disk.sync(TEMPORARY_NAME)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -351,7 +397,11 @@ fn write_temporary(
     meta: &SnapshotMeta,
     chunks: impl IntoIterator<Item = Vec<u8>>,
 ) -> Result<u64, SnapshotError> {
-    let mut writer = Writer { disk, offset: 0, buffer: Vec::with_capacity(WRITE_BYTES) };
+    let mut writer = Writer {
+        disk,
+        offset: 0,
+        buffer: Vec::with_capacity(WRITE_BYTES),
+    };
     writer.put(&encode_head(meta)?)?;
     let mut checksums = Checksums::new(meta);
     for chunk in chunks {
@@ -407,7 +457,10 @@ impl Checksums {
     fn new(meta: &SnapshotMeta) -> Checksums {
         let seed = crc32c::crc32c(&meta.index.to_le_bytes());
         let seed = crc32c::crc32c_append(seed, &meta.term.to_le_bytes());
-        Checksums { seed, ..Checksums::default() }
+        Checksums {
+            seed,
+            ..Checksums::default()
+        }
     }
 
     /// Adds the next chunk and returns its checksum.
@@ -436,7 +489,11 @@ fn length(what: &'static str, bytes: usize, bytes_max: usize) -> Result<u32, Sna
         Ok(len) if bytes <= bytes_max => Ok(len),
         _ => {
             let (bytes, bytes_max) = (bytes as u64, bytes_max as u64);
-            Err(SnapshotError::TooLong { what, bytes, bytes_max })
+            Err(SnapshotError::TooLong {
+                what,
+                bytes,
+                bytes_max,
+            })
         }
     }
 }
@@ -448,7 +505,11 @@ fn file_name(index: u64, term: u64) -> String {
 fn parse_name(file: &str) -> Option<SnapshotName> {
     let (index, term) = file.strip_prefix(NAME_PREFIX)?.split_once('-')?;
     let (index, term) = (index.parse().ok()?, term.parse().ok()?);
-    (file_name(index, term) == file).then(|| SnapshotName { index, term, file: file.to_owned() })
+    (file_name(index, term) == file).then(|| SnapshotName {
+        index,
+        term,
+        file: file.to_owned(),
+    })
 }
 
 #[cfg(test)]

@@ -7,7 +7,11 @@ use super::*;
 use crate::crash_disk::{CrashDisk, Fault, TestRng};
 
 fn meta(index: u64) -> SnapshotMeta {
-    SnapshotMeta { index, term: 3, extra: b"voters".to_vec() }
+    SnapshotMeta {
+        index,
+        term: 3,
+        extra: b"voters".to_vec(),
+    }
 }
 
 fn chunks() -> Vec<Vec<u8>> {
@@ -59,7 +63,11 @@ fn the_two_newest_are_kept() {
     for index in [5, 1_000_000, 70] {
         write(&mut disk, &meta(index), chunks()).unwrap();
     }
-    let kept: Vec<u64> = list(&disk).unwrap().iter().map(|found| found.index).collect();
+    let kept: Vec<u64> = list(&disk)
+        .unwrap()
+        .iter()
+        .map(|found| found.index)
+        .collect();
     assert_eq!(kept, [1_000_000, 70]);
 }
 
@@ -81,13 +89,19 @@ fn a_snapshot_under_the_name_of_another_is_refused() {
     write(&mut disk, &meta(9), chunks()).unwrap();
     disk.rename(&only_file(&disk), &file_name(10, 3)).unwrap();
     let refused = verify(&disk, &only_file(&disk));
-    assert!(matches!(refused, Err(SnapshotError::Corrupt { offset: 0, .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(SnapshotError::Corrupt { offset: 0, .. })),
+        "{refused:?}"
+    );
 }
 
 #[test]
 fn a_newer_format_is_reported() {
     let refused = changed(|bytes| bytes[8] = 2);
-    assert!(matches!(refused, Err(SnapshotError::NewerVersion { found: 2, .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(SnapshotError::NewerVersion { found: 2, .. })),
+        "{refused:?}"
+    );
 }
 
 #[test]
@@ -98,7 +112,10 @@ fn chunks_and_extras_above_their_limits_are_refused_and_leave_nothing() {
         long.to_string(),
         "a snapshot's chunk of 16777217 bytes exceeds the limit of 16777216"
     );
-    let extra = SnapshotMeta { extra: vec![0; EXTRA_BYTES_MAX + 1], ..meta(1) };
+    let extra = SnapshotMeta {
+        extra: vec![0; EXTRA_BYTES_MAX + 1],
+        ..meta(1)
+    };
     write(&mut disk, &extra, []).unwrap_err();
     assert!(disk.list().unwrap().is_empty());
 }
@@ -140,21 +157,37 @@ fn a_part_of_a_removed_snapshot_is_reported() {
     let mut disk = CrashDisk::default();
     write(&mut disk, &meta(9), chunks()).unwrap();
     let part = read_part(&disk, 9, 3, 1 << 40, 10).unwrap();
-    assert_eq!(part, SnapshotPart { file_bytes: disk.used_bytes(), bytes: Vec::new() });
+    assert_eq!(
+        part,
+        SnapshotPart {
+            file_bytes: disk.used_bytes(),
+            bytes: Vec::new()
+        }
+    );
     let missing = read_part(&disk, 9, 2, 0, 10).unwrap_err();
-    assert_eq!(missing.to_string(), "there is no snapshot at index 9 and term 2 any more");
+    assert_eq!(
+        missing.to_string(),
+        "there is no snapshot at index 9 and term 2 any more"
+    );
 }
 
 #[test]
 fn only_the_next_part_within_the_announced_length_is_written() {
     let mut disk = CrashDisk::default();
     let long = SnapshotDownload::new(9, 3, DOWNLOAD_BYTES_MAX + 1).unwrap_err();
-    assert!(matches!(long, SnapshotError::TooLong { what: "file", .. }), "{long}");
+    assert!(
+        matches!(long, SnapshotError::TooLong { what: "file", .. }),
+        "{long}"
+    );
     let mut copy = SnapshotDownload::new(9, 3, 10).unwrap();
     copy.put(&mut disk, 0, b"123456").unwrap();
     for (offset, bytes) in [(0, "123456"), (7, "89"), (6, ""), (6, "78901")] {
         let refused = copy.put(&mut disk, offset, bytes.as_bytes());
-        let expected = SnapshotError::WrongPart { offset, bytes: bytes.len(), expected: 6 };
+        let expected = SnapshotError::WrongPart {
+            offset,
+            bytes: bytes.len(),
+            expected: 6,
+        };
         assert_eq!(refused, Err(expected));
     }
     assert_eq!((copy.offset(), disk.used_bytes()), (6, 6));
@@ -172,7 +205,10 @@ fn a_copy_of_another_snapshot_is_refused() {
         let mut copy = SnapshotDownload::new(index, term, file_bytes).unwrap();
         copy.put(&mut disk, 0, &part.bytes).unwrap();
         let refused = copy.finish(&mut disk);
-        assert!(matches!(refused, Err(SnapshotError::Corrupt { offset: 0, .. })), "{refused:?}");
+        assert!(
+            matches!(refused, Err(SnapshotError::Corrupt { offset: 0, .. })),
+            "{refused:?}"
+        );
         assert!(disk.list().unwrap().is_empty());
     }
 }
@@ -208,8 +244,12 @@ fn part_faults() -> impl Strategy<Value = Vec<PartFault>> {
         (index(), index()).prop_map(|(part, at)| PartFault::Cut { part, at }),
         index().prop_map(|part| PartFault::Lose { part }),
         index().prop_map(|part| PartFault::Repeat { part }),
-        ([index(), index()], any::<bool>())
-            .prop_map(|(parts, exchanges_offsets)| PartFault::Swap { parts, exchanges_offsets }),
+        ([index(), index()], any::<bool>()).prop_map(|(parts, exchanges_offsets)| {
+            PartFault::Swap {
+                parts,
+                exchanges_offsets,
+            }
+        }),
     ];
     prop::collection::vec(fault, 0..4)
 }
@@ -230,7 +270,10 @@ fn apply(fault: &PartFault, parts: &mut Vec<(u64, Vec<u8>)>) {
         }
         PartFault::Lose { part } => drop(parts.remove(part.index(parts.len()))),
         PartFault::Repeat { part } => parts.push(part.get(parts).clone()),
-        PartFault::Swap { parts: [a, b], exchanges_offsets } => {
+        PartFault::Swap {
+            parts: [a, b],
+            exchanges_offsets,
+        } => {
             let (a, b) = (a.index(parts.len()), b.index(parts.len()));
             parts.swap(a, b);
             if *exchanges_offsets {

@@ -48,7 +48,11 @@ impl Model {
         self.older_snapshot_index = self.snapshot.0;
         self.snapshot = (index, term);
         if self.hard_state.term < term {
-            self.hard_state = HardState { term, vote: 0, commit: index };
+            self.hard_state = HardState {
+                term,
+                vote: 0,
+                commit: index,
+            };
         }
         self.hard_state.commit = self.hard_state.commit.max(index);
     }
@@ -56,12 +60,25 @@ impl Model {
 
 #[derive(Debug, Clone)]
 enum Op {
-    Append { count: u64, bytes: usize, back: u64, advance: u64, vote: bool },
+    Append {
+        count: u64,
+        bytes: usize,
+        back: u64,
+        advance: u64,
+        vote: bool,
+    },
     Close,
     Prepare,
-    Snapshot { back: u64 },
-    Install { ahead: u64, count: u64 },
-    Capacity { spare_bytes: Option<u64> },
+    Snapshot {
+        back: u64,
+    },
+    Install {
+        ahead: u64,
+        count: u64,
+    },
+    Capacity {
+        spare_bytes: Option<u64>,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -97,7 +114,11 @@ fn lives() -> impl Strategy<Value = Vec<Life>> {
         }),
     ];
     let life = (prop::collection::vec(ops(), 0..30), fault, any::<bool>());
-    let life = life.prop_map(|(ops, fault, power_loss)| Life { ops, fault, power_loss });
+    let life = life.prop_map(|(ops, fault, power_loss)| Life {
+        ops,
+        fault,
+        power_loss,
+    });
     prop::collection::vec(life, 1..7)
 }
 
@@ -131,23 +152,43 @@ fn step(wal: &mut Wal<CrashDisk>, op: &Op, possible: &mut Vec<Model>, salt: u64)
 
 /// The batch of an operation, changed where necessary to follow the rules of Raft.
 fn batch_of(model: &Model, op: &Op, salt: u64) -> Batch {
-    let Op::Append { count, bytes, back, advance, vote } = op else {
+    let Op::Append {
+        count,
+        bytes,
+        back,
+        advance,
+        vote,
+    } = op
+    else {
         return Batch::default();
     };
     let committed = model.snapshot.0.max(model.hard_state.commit);
-    let first = (model.last_index() + 1).saturating_sub(*back).max(committed + 1);
+    let first = (model.last_index() + 1)
+        .saturating_sub(*back)
+        .max(committed + 1);
     let mut hard_state = model.hard_state;
     hard_state.term += u64::from(first <= model.last_index() || *vote);
     hard_state.vote = if *vote { 1 + salt % 3 } else { hard_state.vote };
     let data = Bytes::from(vec![u8::try_from(salt % 251).unwrap(); *bytes]);
     let term = hard_state.term;
     let entries: Vec<LogEntry> = (first..first + count)
-        .map(|index| LogEntry { index, term, kind: 2, data: data.clone() })
+        .map(|index| LogEntry {
+            index,
+            term,
+            kind: 2,
+            data: data.clone(),
+        })
         .collect();
-    let last = entries.last().map_or(model.last_index(), |entry| entry.index);
+    let last = entries
+        .last()
+        .map_or(model.last_index(), |entry| entry.index);
     hard_state.commit = (hard_state.commit + advance).min(last);
     let hard_state = (hard_state != model.hard_state).then_some(hard_state);
-    Batch { entries, hard_state, reset: None }
+    Batch {
+        entries,
+        hard_state,
+        reset: None,
+    }
 }
 
 fn append(wal: &mut Wal<CrashDisk>, op: &Op, possible: &mut Vec<Model>, salt: u64) -> bool {
@@ -198,10 +239,23 @@ fn install(wal: &mut Wal<CrashDisk>, ahead: u64, count: u64, possible: &mut Vec<
     }
     let data = Bytes::from_static(b"after the snapshot");
     let entries = (index + 1..=index + count)
-        .map(|index| LogEntry { index, term, kind: 2, data: data.clone() })
+        .map(|index| LogEntry {
+            index,
+            term,
+            kind: 2,
+            data: data.clone(),
+        })
         .collect();
-    let hard_state = Some(HardState { term, vote: 3, commit: index });
-    let batch = Batch { reset: Some(index), entries, hard_state };
+    let hard_state = Some(HardState {
+        term,
+        vote: 3,
+        commit: index,
+    });
+    let batch = Batch {
+        reset: Some(index),
+        entries,
+        hard_state,
+    };
     after.append(&batch);
     possible.push(after);
     match wal.append(&batch) {
@@ -226,7 +280,11 @@ fn save(
 ) -> Option<bool> {
     let (index, term) = after.snapshot;
     possible.push(after);
-    let meta = SnapshotMeta { index, term, extra: vec![1; 40] };
+    let meta = SnapshotMeta {
+        index,
+        term,
+        extra: vec![1; 40],
+    };
     let chunks = [vec![9; 600], index.to_le_bytes().to_vec()];
     let written = if is_from_leader {
         snapshot_file::tests::download(&mut wal.disk, &meta, chunks)
@@ -249,10 +307,14 @@ fn reopen(disk: CrashDisk, possible: &[Model]) -> (Wal<CrashDisk>, Model) {
         Ok(opened) => opened,
         Err(error) => panic!("{error}\npossible: {possible:#?}"),
     };
-    let snapshot = recovered.snapshot.map_or((0, 0), |(meta, _)| (meta.index, meta.term));
+    let snapshot = recovered
+        .snapshot
+        .map_or((0, 0), |(meta, _)| (meta.index, meta.term));
     let found = possible.iter().find(|model| {
-        let hard_state =
-            HardState { commit: model.hard_state.commit.max(model.snapshot.0), ..model.hard_state };
+        let hard_state = HardState {
+            commit: model.hard_state.commit.max(model.snapshot.0),
+            ..model.hard_state
+        };
         model.snapshot == snapshot
             && model.entries == recovered.entries
             && hard_state == recovered.hard_state
@@ -283,8 +345,11 @@ fn live(lives: &[Life], seed: u64) {
             }
         }
         let disk = &wal.disk;
-        let disk =
-            if life.power_loss { disk.after_power_loss(&mut rng) } else { disk.after_kill() };
+        let disk = if life.power_loss {
+            disk.after_power_loss(&mut rng)
+        } else {
+            disk.after_kill()
+        };
         (wal, model) = reopen(disk, &possible);
     }
 }
@@ -310,8 +375,18 @@ fn recovery_may_be_interrupted_at_any_call() {
         let mut possible = vec![model];
         wal.disk.set_fault(Some(Fault::PowerLoss { calls: 40 }));
         for salt in 0..40 {
-            let op = Op::Append { count: 2, bytes: 900, back: 0, advance: 1, vote: false };
-            let op = if salt % 7 == 6 { Op::Snapshot { back: 1 } } else { op };
+            let op = Op::Append {
+                count: 2,
+                bytes: 900,
+                back: 0,
+                advance: 1,
+                vote: false,
+            };
+            let op = if salt % 7 == 6 {
+                Op::Snapshot { back: 1 }
+            } else {
+                op
+            };
             if !step(&mut wal, &op, &mut possible, salt) {
                 break;
             }
@@ -340,8 +415,18 @@ fn a_snapshot_of_the_leader_may_be_interrupted_at_any_call() {
             let (mut wal, model) = reopen(CrashDisk::default(), &[Model::default()]);
             let mut possible = vec![model];
             for salt in 0..20 {
-                let op = Op::Append { count: 2, bytes: 900, back: 0, advance: 1, vote: false };
-                let op = if salt % 7 == 6 { Op::Snapshot { back: 1 } } else { op };
+                let op = Op::Append {
+                    count: 2,
+                    bytes: 900,
+                    back: 0,
+                    advance: 1,
+                    vote: false,
+                };
+                let op = if salt % 7 == 6 {
+                    Op::Snapshot { back: 1 }
+                } else {
+                    op
+                };
                 assert!(step(&mut wal, &op, &mut possible, salt));
             }
             wal.disk.set_fault(Some(Fault::PowerLoss { calls }));
@@ -362,8 +447,17 @@ fn a_lost_sync_is_found_by_a_power_loss() {
         wal.disk.set_fault(Some(Fault::IgnoredSyncs));
         for index in 1..=10 {
             let data = Bytes::from_static(b"value");
-            let entries = vec![LogEntry { index, term: 1, kind: 0, data }];
-            wal.append(&Batch { entries, ..Batch::default() }).unwrap();
+            let entries = vec![LogEntry {
+                index,
+                term: 1,
+                kind: 0,
+                data,
+            }];
+            wal.append(&Batch {
+                entries,
+                ..Batch::default()
+            })
+            .unwrap();
         }
         let disk = wal.disk.after_power_loss(&mut TestRng::new(*seed));
         Wal::open(disk, options()).is_ok_and(|(_, found)| found.entries.len() == 10)

@@ -87,12 +87,19 @@ impl<D: Disk> Wal<D> {
         } else {
             Ballast::reopen(&mut disk, options.ballast_bytes)?
         };
-        let mut wal = Wal { disk, options, state, ballast, fatal: None, scratch: Vec::new() };
+        let mut wal = Wal {
+            disk,
+            options,
+            state,
+            ballast,
+            fatal: None,
+            scratch: Vec::new(),
+        };
         wal.persist_recovery().map_err(|error| match error {
             AppendError::Full => OpenError::Disk(DiskError::Full),
-            AppendError::Removed | AppendError::ReadOnly => {
-                OpenError::Unwritable { reason: error.to_string() }
-            }
+            AppendError::Removed | AppendError::ReadOnly => OpenError::Unwritable {
+                reason: error.to_string(),
+            },
             AppendError::Refused { reason } | AppendError::Fatal { reason } => {
                 OpenError::Unwritable { reason }
             }
@@ -117,8 +124,17 @@ impl<D: Disk> Wal<D> {
             hard_state.commit = hard_state.commit.max(index);
         }
         self.check(batch, hard_state)?;
-        self.write_frame(&NewFrame { flags, hard_state, floor_index, entries: &batch.entries })?;
-        if batch.reset.is_some() { self.drop_superseded() } else { Ok(()) }
+        self.write_frame(&NewFrame {
+            flags,
+            hard_state,
+            floor_index,
+            entries: &batch.entries,
+        })?;
+        if batch.reset.is_some() {
+            self.drop_superseded()
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes a closing frame, unless the last frame is one. It proves that the last batch was
@@ -149,7 +165,12 @@ impl<D: Disk> Wal<D> {
         self.state.compacted_index = self.state.compacted_index.max(through_index);
         // Keep the segment of the last frame even if a new empty one is active: only that frame
         // contains the newest hard state.
-        let LogState { segments, synced, floor_index, .. } = &mut self.state;
+        let LogState {
+            segments,
+            synced,
+            floor_index,
+            ..
+        } = &mut self.state;
         *floor_index = (*floor_index).max(segments.last_dropped(through_index, synced.segment));
         segments.drop_through(&mut self.disk, through_index, synced.segment)
     }
@@ -180,7 +201,9 @@ impl<D: Disk> Wal<D> {
     /// True if a batch fits into the active segment.
     pub fn has_room(&self, batch: &Batch) -> bool {
         frame::body_bytes(&batch.entries).is_some_and(|body_bytes| {
-            self.state.segments.has_room((FRAME_HEADER_BYTES + body_bytes) as u64)
+            self.state
+                .segments
+                .has_room((FRAME_HEADER_BYTES + body_bytes) as u64)
         })
     }
 
@@ -189,7 +212,11 @@ impl<D: Disk> Wal<D> {
     /// Run only one plan at a time.
     pub fn plan_next_segment(&self) -> Option<SegmentPlan> {
         let may = self.fatal.is_none() && !self.ballast.is_space_low();
-        if may { self.state.segments.plan(&self.options) } else { None }
+        if may {
+            self.state.segments.plan(&self.options)
+        } else {
+            None
+        }
     }
 
     /// Adopts a prefilled segment; false if the log has created that segment itself since.
@@ -212,19 +239,32 @@ impl<D: Disk> Wal<D> {
 
     /// Removes the segments before a reset.
     fn drop_superseded(&mut self) -> Result<(), AppendError> {
-        let LogState { segments, synced, .. } = &mut self.state;
+        let LogState {
+            segments, synced, ..
+        } = &mut self.state;
         let dropped = segments.drop_through(&mut self.disk, u64::MAX, synced.segment);
         dropped.map(|_| ()).map_err(|error| self.fail(&error))
     }
 
     fn closing(&self, flags: u8) -> NewFrame<'static> {
-        let LogState { hard_state, floor_index, .. } = self.state;
-        NewFrame { flags, hard_state, floor_index, entries: &[] }
+        let LogState {
+            hard_state,
+            floor_index,
+            ..
+        } = self.state;
+        NewFrame {
+            flags,
+            hard_state,
+            floor_index,
+            entries: &[],
+        }
     }
 
     fn check_usable(&self) -> Result<(), AppendError> {
         match &self.fatal {
-            Some(reason) => Err(AppendError::Fatal { reason: reason.clone() }),
+            Some(reason) => Err(AppendError::Fatal {
+                reason: reason.clone(),
+            }),
             None => Ok(()),
         }
     }
@@ -243,7 +283,10 @@ impl<D: Disk> Wal<D> {
         }
         if let Some(first) = batch.entries.first() {
             if first.index > last_index + 1 {
-                return refused(format!("entry {} leaves a gap after {last_index}", first.index));
+                return refused(format!(
+                    "entry {} leaves a gap after {last_index}",
+                    first.index
+                ));
             }
             if first.index <= committed {
                 return refused(format!(
@@ -272,7 +315,10 @@ impl<D: Disk> Wal<D> {
     fn write_frame(&mut self, new: &NewFrame<'_>) -> Result<(), AppendError> {
         self.check_usable()?;
         let Some(body_bytes) = frame::body_bytes(new.entries) else {
-            return refused(format!("{} entries are too long for one batch", new.entries.len()));
+            return refused(format!(
+                "{} entries are too long for one batch",
+                new.entries.len()
+            ));
         };
         let frame_bytes = (FRAME_HEADER_BYTES + body_bytes) as u64;
         match self.try_write_frame(new, frame_bytes) {
@@ -295,10 +341,17 @@ impl<D: Disk> Wal<D> {
         }
         // A batch leaves room for its closing frame.
         let closing = new.flags & FLAG_CLOSING != 0;
-        let needed_bytes = frame_bytes + if closing { 0 } else { FRAME_HEADER_BYTES as u64 };
+        let needed_bytes = frame_bytes
+            + if closing {
+                0
+            } else {
+                FRAME_HEADER_BYTES as u64
+            };
         // Create the ballast before the log grows for the first time: a busy log is never idle.
         if self.ballast.is_due() && !self.state.segments.has_room(needed_bytes) {
-            self.ballast.restore(&mut self.disk).map_err(|error| self.failed(&error))?;
+            self.ballast
+                .restore(&mut self.disk)
+                .map_err(|error| self.failed(&error))?;
         }
         let is_low = self.ballast.is_space_low();
         let LogState { segments, .. } = &mut self.state;
@@ -315,7 +368,14 @@ impl<D: Disk> Wal<D> {
             floor_index: new.floor_index,
         };
         self.scratch.clear();
-        if frame::encode(&mut self.scratch, active.location(offset), &meta, new.entries).is_none() {
+        if frame::encode(
+            &mut self.scratch,
+            active.location(offset),
+            &meta,
+            new.entries,
+        )
+        .is_none()
+        {
             return refused("the entries are too long for one batch".to_owned());
         }
         match self.disk.write(&name, offset, &self.scratch) {
@@ -334,12 +394,19 @@ impl<D: Disk> Wal<D> {
         let last = new.entries.last().map(|entry| entry.index);
         let reset = new.flags & FLAG_RESET != 0;
         let first = new.entries.first().map(|entry| entry.index);
-        let superseded = if reset { Some(1) } else { first.filter(|at| *at <= state.last_index) };
+        let superseded = if reset {
+            Some(1)
+        } else {
+            first.filter(|at| *at <= state.last_index)
+        };
         if let Some(from_index) = superseded {
             state.segments.supersede(from_index);
         }
         state.segments.add_frame(end_offset, last.unwrap_or(0));
-        state.synced = Position { segment: state.segments.active().number, offset: end_offset };
+        state.synced = Position {
+            segment: state.segments.active().number,
+            offset: end_offset,
+        };
         state.frames += 1;
         state.hard_state = new.hard_state;
         state.closed = new.flags & FLAG_CLOSING != 0;
@@ -384,7 +451,9 @@ impl<D: Disk> Wal<D> {
     /// Makes the log refuse all further batches.
     fn fail(&mut self, error: &DiskError) -> AppendError {
         let reason = self.fatal.get_or_insert_with(|| error.to_string());
-        AppendError::Fatal { reason: reason.clone() }
+        AppendError::Fatal {
+            reason: reason.clone(),
+        }
     }
 }
 

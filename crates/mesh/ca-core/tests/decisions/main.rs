@@ -113,9 +113,16 @@ impl Datacenter {
     fn apply(&mut self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
             let at = LogIndex(self.store.at().0 + 1);
-            self.store.apply(&Entry { at, stamp: Stamp::default(), command });
+            self.store.apply(&Entry {
+                at,
+                stamp: Stamp::default(),
+                command,
+            });
             let mut bytes = Vec::new();
-            self.store.view().records().for_each(|record| record.put(&mut bytes));
+            self.store
+                .view()
+                .records()
+                .for_each(|record| record.put(&mut bytes));
             let mut restart = Restore::default();
             restart.load(&bytes).unwrap();
             self.store = restart.finish().unwrap();
@@ -124,7 +131,11 @@ impl Datacenter {
     }
 
     fn change(&mut self, ca: MeshCa, root: Option<CaRoot>) {
-        let change = CaChange { checked_at: self.view.connect().index, ca, root };
+        let change = CaChange {
+            checked_at: self.view.connect().index,
+            ca,
+            root,
+        };
         self.apply([Command::Connect(ConnectCommand::Change(Box::new(change)))]);
     }
 
@@ -132,7 +143,13 @@ impl Datacenter {
         let signature = certificate(name, &self.view.connect().active().unwrap().id);
         let cross_signed =
             chains::plan_rotation(self.site(), &WanDatacenters::default(), signature)?;
-        self.change(MeshCa { cross_signed, ..self.view.mesh_ca().clone() }, Some(root(name)));
+        self.change(
+            MeshCa {
+                cross_signed,
+                ..self.view.mesh_ca().clone()
+            },
+            Some(root(name)),
+        );
         Ok(())
     }
 
@@ -140,8 +157,17 @@ impl Datacenter {
         let theirs = primary.view.trust();
         let signer = certificate("sec-own", &theirs.active().unwrap().id);
         let chain = chains::chain_for_intermediate(self.site(), signer, &theirs);
-        let primary = Some(Trust { roots: theirs.roots, chain });
-        self.change(MeshCa { primary, ..self.view.mesh_ca().clone() }, None);
+        let primary = Some(Trust {
+            roots: theirs.roots,
+            chain,
+        });
+        self.change(
+            MeshCa {
+                primary,
+                ..self.view.mesh_ca().clone()
+            },
+            None,
+        );
     }
 
     fn sign(&mut self, kind: LeafKind) {
@@ -149,7 +175,10 @@ impl Datacenter {
     }
 
     fn meet(&mut self, name: &str) {
-        let wan = WanDatacenters { alive: [name.to_owned()].into(), all: [name.to_owned()].into() };
+        let wan = WanDatacenters {
+            alive: [name.to_owned()].into(),
+            all: [name.to_owned()].into(),
+        };
         self.apply(Enrollment::default().step(self.site(), &wan));
     }
 
@@ -180,13 +209,26 @@ impl Datacenter {
         backup.backup_rows().for_each(|row| row.put(&mut rows));
         let id = self.store.at().0;
         let scope = RestoreScope::All(backup.index());
-        let finish = BackupCommand::Finish { id, bytes: rows.len() as u64, scope };
-        let part = BackupCommand::Part { id, offset: 0, bytes: rows.into() };
+        let finish = BackupCommand::Finish {
+            id,
+            bytes: rows.len() as u64,
+            scope,
+        };
+        let part = BackupCommand::Part {
+            id,
+            offset: 0,
+            bytes: rows.into(),
+        };
         self.apply([part, finish].map(Command::Backup));
     }
 
     fn roots(&self) -> Vec<&str> {
-        self.view.connect().roots().iter().map(|root| root.id.as_str()).collect()
+        self.view
+            .connect()
+            .roots()
+            .iter()
+            .map(|root| root.id.as_str())
+            .collect()
     }
 }
 
@@ -256,13 +298,18 @@ fn a_silent_datacenter_keeps_old_roots_until_it_is_removed() {
     east.rotate("b").unwrap();
     assert!(retirement::awaited_datacenters(east.site(), &WanDatacenters::default()).is_empty());
     east.lead_alone(100);
-    assert_eq!(retirement::awaited_datacenters(east.site(), &WanDatacenters::default()), ["west"]);
+    assert_eq!(
+        retirement::awaited_datacenters(east.site(), &WanDatacenters::default()),
+        ["west"]
+    );
     assert_eq!(
         retirement::decide(east.site(), &WanDatacenters::default(), &Reports::new()).silent,
         ["west"]
     );
     assert_eq!(east.roots(), ["a", "b"]);
-    east.apply([change_ledger(LedgerChange::RemoveDatacenter("west".to_owned()))]);
+    east.apply([change_ledger(LedgerChange::RemoveDatacenter(
+        "west".to_owned(),
+    ))]);
     east.lead_alone(1);
     assert_eq!(east.roots(), ["b"]);
 }
@@ -271,19 +318,28 @@ fn a_silent_datacenter_keeps_old_roots_until_it_is_removed() {
 fn a_failed_datacenter_is_listed_until_it_is_removed_even_if_a_signature_comes_first() {
     let mut east = Datacenter::new("a");
     east.sign(LeafKind::Service);
-    let mut wan = WanDatacenters { all: ["west".to_owned()].into(), ..WanDatacenters::default() };
+    let mut wan = WanDatacenters {
+        all: ["west".to_owned()].into(),
+        ..WanDatacenters::default()
+    };
     let mut enrollment = Enrollment::default();
     east.apply(enrollment.step(east.site(), &wan));
     east.rotate("b").unwrap();
     east.lead_alone(100);
     assert_eq!(enrollment.step(east.site(), &wan), []);
     assert_eq!(east.roots(), ["a", "b"]);
-    east.apply([change_ledger(LedgerChange::RemoveDatacenter("west".to_owned()))]);
+    east.apply([change_ledger(LedgerChange::RemoveDatacenter(
+        "west".to_owned(),
+    ))]);
     east.apply(enrollment.step(east.site(), &wan));
     east.lead_alone(1);
     assert_eq!(east.roots(), ["b"]);
     wan.alive.insert("west".to_owned());
-    assert_eq!(enrollment.step(east.site(), &wan).len(), 1, "it has joined again");
+    assert_eq!(
+        enrollment.step(east.site(), &wan).len(),
+        1,
+        "it has joined again"
+    );
 }
 
 #[test]
@@ -306,7 +362,10 @@ fn a_rebuilt_primary_holds_the_restored_roots_and_waits_for_the_datacenters_of_i
     rebuilt.restore(&lost.view);
     rebuilt.lead_alone(15);
     assert_eq!(rebuilt.roots(), ["a", "b"]);
-    let wan = WanDatacenters { all: ["west".to_owned()].into(), ..WanDatacenters::default() };
+    let wan = WanDatacenters {
+        all: ["west".to_owned()].into(),
+        ..WanDatacenters::default()
+    };
     rebuilt.apply(Enrollment::default().step(rebuilt.site(), &wan));
     rebuilt.lead_alone(100);
     assert_eq!(rebuilt.roots(), ["a", "b"]);
@@ -325,11 +384,21 @@ fn a_datacenter_with_a_mesh_of_its_own_keeps_no_root() {
 fn no_root_is_retired_until_all_servers_have_the_ledger() {
     let mut east = Datacenter::at_level("a", LEVEL_ADDRESSES);
     east.sign(LeafKind::Service);
-    east.change(MeshCa { earlier_leaves_end_s: 1200, ..MeshCa::default() }, Some(root("b")));
+    east.change(
+        MeshCa {
+            earlier_leaves_end_s: 1200,
+            ..MeshCa::default()
+        },
+        Some(root("b")),
+    );
     east.lead_alone(100);
     east.apply([Command::System(SystemCommand::Level(LEVEL_EXPIRY))]);
     east.lead_alone(200);
-    assert_eq!(east.roots(), ["a", "b"], "the earlier version has recorded longer certificates");
+    assert_eq!(
+        east.roots(),
+        ["a", "b"],
+        "the earlier version has recorded longer certificates"
+    );
     east.lead_alone(30);
     assert_eq!(east.roots(), ["b"]);
 }
@@ -337,8 +406,17 @@ fn no_root_is_retired_until_all_servers_have_the_ledger() {
 #[test]
 fn a_clock_that_is_years_behind_does_not_prolong_the_first_hold() {
     let mut east = Datacenter::new("a");
-    let new = CaRoot { not_before_s: 940, ..root("b") };
-    east.change(MeshCa { earlier_leaves_end_s: 1200, ..MeshCa::default() }, Some(new));
+    let new = CaRoot {
+        not_before_s: 940,
+        ..root("b")
+    };
+    east.change(
+        MeshCa {
+            earlier_leaves_end_s: 1200,
+            ..MeshCa::default()
+        },
+        Some(new),
+    );
     east.wall_s -= 10 * YEAR_S;
     east.lead_alone(200);
     assert_eq!(east.roots(), ["a", "b"]);
@@ -354,9 +432,15 @@ fn a_rotation_is_refused_once_its_chain_would_not_reach_a_silent_datacenter() {
     east.lead(1, &west.report_as("west"));
     for number in 0..CROSS_SIGNATURES_MAX {
         east.rotate(&format!("b{number}")).unwrap();
-        assert_eq!(east.view.trust().chain.last(), Some(&certificate("b0", "a")));
+        assert_eq!(
+            east.view.trust().chain.last(),
+            Some(&certificate("b0", "a"))
+        );
     }
-    assert_eq!(east.rotate("c"), Err(LaggingDatacenters(vec!["west".to_owned()])));
+    assert_eq!(
+        east.rotate("c"),
+        Err(LaggingDatacenters(vec!["west".to_owned()]))
+    );
     west.follow(&east);
     east.lead(1, &west.report_as("west"));
     east.rotate("c").unwrap();
@@ -369,16 +453,32 @@ fn a_promoted_root_is_used_by_others_and_replaced_only_when_all_have_it() {
     let mut south = Datacenter::new("s");
     south.follow(&west);
     let cross_signed = certificate("sec-west", "a");
-    west.change(MeshCa { cross_signed, ..MeshCa::default() }, Some(root("sec-west")));
+    west.change(
+        MeshCa {
+            cross_signed,
+            ..MeshCa::default()
+        },
+        Some(root("sec-west")),
+    );
     west.meet("east");
     let report = RootReport::of(west.site());
-    let received = PrimaryReport { primary: "west", secondary: "south", report: &report };
+    let received = PrimaryReport {
+        primary: "west",
+        secondary: "south",
+        report: &report,
+    };
     let refusal = chains::check_new_key(south.site(), received);
     assert_eq!(refusal, Err(LaggingDatacenters(vec!["east".to_owned()])));
     let kept = chains::reusable_chain(south.site(), &west.view.trust(), true);
     assert_eq!(kept, Some(vec![certificate("sec-own", "a")]));
-    assert_eq!(chains::reusable_chain(south.site(), &west.view.trust(), false), None);
-    assert_eq!(west.rotate("b"), Err(LaggingDatacenters(vec!["east".to_owned()])));
+    assert_eq!(
+        chains::reusable_chain(south.site(), &west.view.trust(), false),
+        None
+    );
+    assert_eq!(
+        west.rotate("b"),
+        Err(LaggingDatacenters(vec!["east".to_owned()]))
+    );
 }
 
 #[test]
@@ -402,7 +502,14 @@ fn a_restore_keeps_the_later_roots_of_the_same_ca_and_none_of_another() {
 fn a_date_alone_replaces_a_root_only_after_a_week() {
     let mut east = Datacenter::new("a");
     let mut renewal = RootRenewal::default();
-    let looks = [(0, YEAR_S), (6, YEAR_S), (7, 0), (8, YEAR_S), (14, YEAR_S), (15, YEAR_S)];
+    let looks = [
+        (0, YEAR_S),
+        (6, YEAR_S),
+        (7, 0),
+        (8, YEAR_S),
+        (14, YEAR_S),
+        (15, YEAR_S),
+    ];
     let verdicts = looks.map(|(day, wall_s)| {
         east.wall_s = wall_s;
         renewal.is_due(east.site(), Duration::from_hours(24 * day))
@@ -417,7 +524,10 @@ fn a_root_is_replaced_at_once_when_the_cluster_has_run_for_half_of_its_life() {
     assert!(!RootRenewal::default().is_due(east.site(), Duration::ZERO));
 
     let at = LogIndex(east.store.at().0 + 1);
-    let stamp = Stamp { wall_ms: east.wall_s.unsigned_abs() * 1000, ..Stamp::default() };
+    let stamp = Stamp {
+        wall_ms: east.wall_s.unsigned_abs() * 1000,
+        ..Stamp::default()
+    };
     let command = Command::System(SystemCommand::Barrier);
     east.store.apply(&Entry { at, stamp, command });
     east.view = east.store.view();
@@ -428,8 +538,17 @@ fn a_root_is_replaced_at_once_when_the_cluster_has_run_for_half_of_its_life() {
 fn a_secondary_asks_again_for_a_certificate_that_is_not_valid_yet() {
     let primary_trust = Datacenter::new("a").view.trust();
     let mut west = Datacenter::new("w");
-    let held = Trust { chain: vec![certificate("sec-1", "a")], ..primary_trust.clone() };
-    west.change(MeshCa { primary: Some(held), ..MeshCa::default() }, None);
+    let held = Trust {
+        chain: vec![certificate("sec-1", "a")],
+        ..primary_trust.clone()
+    };
+    west.change(
+        MeshCa {
+            primary: Some(held),
+            ..MeshCa::default()
+        },
+        None,
+    );
     assert!(!chains::has_early_signer(west.site(), &primary_trust));
 
     west.wall_s = -1;
@@ -437,8 +556,15 @@ fn a_secondary_asks_again_for_a_certificate_that_is_not_valid_yet() {
 }
 
 fn root_ttl(text: &str, is_from_files: bool) -> SharedSettings {
-    let value = SettingValue { json: text.to_owned(), normalized: text.to_owned(), is_from_files };
-    SharedSettings { values: [("RootCertTTL".to_owned(), value)].into(), ..Default::default() }
+    let value = SettingValue {
+        json: text.to_owned(),
+        normalized: text.to_owned(),
+        is_from_files,
+    };
+    SharedSettings {
+        values: [("RootCertTTL".to_owned(), value)].into(),
+        ..Default::default()
+    }
 }
 
 #[test]
@@ -452,7 +578,10 @@ fn a_promotion_takes_over_a_setting_or_names_the_conflict() {
         (root_ttl("1h", true), root_ttl("2h", true), 0, 1),
     ];
     for (primary, promoted, inherited, conflicts) in cases {
-        let handover = Handover { primary: &primary, promoted: &promoted };
+        let handover = Handover {
+            primary: &primary,
+            promoted: &promoted,
+        };
         assert_eq!(handover.inherited().len(), inherited, "{handover:?}");
         assert_eq!(handover.conflicts().len(), conflicts, "{handover:?}");
     }
@@ -461,11 +590,20 @@ fn a_promotion_takes_over_a_setting_or_names_the_conflict() {
 #[test]
 fn a_promotion_does_not_replace_the_operators_key_or_root() {
     let plain = SharedSettings::default();
-    let with_key = SharedSettings { has_own_key: true, ..plain.clone() };
-    let with_root = SharedSettings { has_own_root: true, ..with_key.clone() };
+    let with_key = SharedSettings {
+        has_own_key: true,
+        ..plain.clone()
+    };
+    let with_root = SharedSettings {
+        has_own_root: true,
+        ..with_key.clone()
+    };
     let conflicts = |primary, promoted| Handover { primary, promoted }.conflicts();
     assert_eq!(conflicts(&with_key, &plain), [SettingsConflict::OwnKey]);
     assert_eq!(conflicts(&with_key, &with_key), []);
-    assert_eq!(conflicts(&with_root, &with_key), [SettingsConflict::OwnRoot]);
+    assert_eq!(
+        conflicts(&with_root, &with_key),
+        [SettingsConflict::OwnRoot]
+    );
     assert_eq!(conflicts(&plain, &with_root), [SettingsConflict::OwnRoot]);
 }

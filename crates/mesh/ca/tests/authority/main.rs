@@ -22,7 +22,10 @@ fn assert_outcome(case: &str, found: Result<String, String>, expected: Result<&s
         (Err(error), Err(part)) => error.contains(part),
         _ => false,
     };
-    assert!(is_expected, "{case}: expected {expected:?}, found {found:?}");
+    assert!(
+        is_expected,
+        "{case}: expected {expected:?}, found {found:?}"
+    );
 }
 
 fn root_of(cluster: &str) -> CaRoot {

@@ -37,25 +37,46 @@ fn of_a_request_only_the_key_enters_the_certificate() {
         let (_, pem) = x509_parser::pem::parse_x509_pem(signed.as_bytes()).unwrap();
         let certificate = pem.parse_x509().unwrap();
         let names = certificate.subject_alternative_name().unwrap().unwrap();
-        let names: Vec<_> = names.value.general_names.iter().map(|name| name.to_string()).collect();
+        let names: Vec<_> = names
+            .value
+            .general_names
+            .iter()
+            .map(|name| name.to_string())
+            .collect();
         assert_eq!(names, [format!("URI({WEB_ID})")], "{case}");
         assert_eq!(certificate.subject().to_string(), "CN=web", "{case}");
-        assert_eq!(certificate.public_key().raw, key.subject_public_key_info(), "{case}");
+        assert_eq!(
+            certificate.public_key().raw,
+            key.subject_public_key_info(),
+            "{case}"
+        );
         assert!(!certificate.is_ca(), "{case}");
     };
     check("nothing else", |_| {});
     check("the id of another service", |params| {
         let id = "spiffe://a.consul/ns/default/dc/dc1/svc/db";
-        params.subject_alt_names.push(SanType::URI(id.try_into().unwrap()));
+        params
+            .subject_alt_names
+            .push(SanType::URI(id.try_into().unwrap()));
     });
     check("the name of a server", |params| {
-        params.subject_alt_names.push(SanType::DnsName("server.dc1.consul".try_into().unwrap()));
+        params
+            .subject_alt_names
+            .push(SanType::DnsName("server.dc1.consul".try_into().unwrap()));
     });
     check("an address", |params| {
-        params.subject_alt_names.push(SanType::IpAddress([192, 0, 2, 1].into()));
+        params
+            .subject_alt_names
+            .push(SanType::IpAddress([192, 0, 2, 1].into()));
     });
-    check("a subject", |params| params.distinguished_name.push(DnType::OrganizationName, "admins"));
-    check("a CA", |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
+    check("a subject", |params| {
+        params
+            .distinguished_name
+            .push(DnType::OrganizationName, "admins")
+    });
+    check("a CA", |params| {
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)
+    });
 }
 
 #[test]
@@ -63,7 +84,13 @@ fn a_request_must_prove_that_its_sender_has_the_key() {
     let root = root_of(CLUSTER);
     let valid = signing_request(&root_of(CLUSTER)).unwrap();
     let check = |case: &str, request: &[u8]| {
-        assert!(matches!(sign_for_web(&root, request), Err(CaError::InvalidRequest(_))), "{case}");
+        assert!(
+            matches!(
+                sign_for_web(&root, request),
+                Err(CaError::InvalidRequest(_))
+            ),
+            "{case}"
+        );
     };
     assert!(sign_for_web(&root, &valid).is_ok());
     let mut damaged = valid.clone();
@@ -78,18 +105,30 @@ fn a_request_must_prove_that_its_sender_has_the_key() {
 fn a_key_signs_only_under_a_ca_certificate_for_that_key() {
     let (primary, secondary) = (root_of(CLUSTER), root_of(OTHER_CLUSTER));
     let request = signing_request(&secondary).unwrap();
-    let spec = LeafSpec { used_by: LeafUse::Intermediate, valid_for: HOUR, ..LeafSpec::default() };
+    let spec = LeafSpec {
+        used_by: LeafUse::Intermediate,
+        valid_for: HOUR,
+        ..LeafSpec::default()
+    };
     let signer = authority(&primary, &primary.root_cert).unwrap();
     let intermediate = sign(&signer, &spec, &request).unwrap();
     let leaf = sign_for_web(&primary, &request).unwrap();
     for (case, certificate, expected) in [
         ("its own root", secondary.root_cert.as_str(), true),
-        ("its intermediate from the primary", intermediate.as_str(), true),
+        (
+            "its intermediate from the primary",
+            intermediate.as_str(),
+            true,
+        ),
         ("the primary's root", primary.root_cert.as_str(), false),
         ("a leaf for its key", leaf.as_str(), false),
         ("no certificate", "", false),
     ] {
-        assert_eq!(X509Reader.is_of_key(&secondary, certificate), expected, "{case}");
+        assert_eq!(
+            X509Reader.is_of_key(&secondary, certificate),
+            expected,
+            "{case}"
+        );
     }
 }
 
@@ -102,9 +141,20 @@ fn a_promoted_root_keeps_the_trust_domain_of_the_former_primary() {
     ] {
         let root = promoted_root(&own, name.map(str::to_owned), &former.root_cert, HOUR).unwrap();
         let certificate = info(&root.root_cert);
-        assert_eq!(trust_domain(&root.root_cert), format!("{CLUSTER}.consul"), "{case}");
+        assert_eq!(
+            trust_domain(&root.root_cert),
+            format!("{CLUSTER}.consul"),
+            "{case}"
+        );
         assert_eq!(certificate.issuer, certificate.subject, "{case}");
-        assert!(name.is_none_or(|name| name == certificate.subject), "{case}");
-        assert_eq!(root.signing_key_id == own.signing_key_id, keeps_key, "{case}");
+        assert!(
+            name.is_none_or(|name| name == certificate.subject),
+            "{case}"
+        );
+        assert_eq!(
+            root.signing_key_id == own.signing_key_id,
+            keeps_key,
+            "{case}"
+        );
     }
 }

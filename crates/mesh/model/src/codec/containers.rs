@@ -15,7 +15,8 @@ impl<T: Field + Default> Field for Option<T> {
     }
 
     fn encode(&self, durations: DurationForm) -> Value {
-        self.as_ref().map_or(Value::Null, |inner| inner.encode(durations))
+        self.as_ref()
+            .map_or(Value::Null, |inner| inner.encode(durations))
     }
 
     fn is_set(&self) -> bool {
@@ -44,7 +45,9 @@ impl<T: Field + Default> Field for Option<T> {
 /// A single value counts as a list of one.
 impl<T: Field + Default> Field for Vec<T> {
     fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
-        decode_items(value, decoder, &mut |item, decoder| self.push(decode(item, decoder)));
+        decode_items(value, decoder, &mut |item, decoder| {
+            self.push(decode(item, decoder))
+        });
         self.shrink_to_fit();
     }
 

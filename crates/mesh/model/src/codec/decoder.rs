@@ -44,12 +44,18 @@ pub enum Expected {
 impl Decoder {
     /// For a configuration entry, or a part of one.
     pub fn for_entry() -> Decoder {
-        Decoder { is_entry: true, ..Decoder::default() }
+        Decoder {
+            is_entry: true,
+            ..Decoder::default()
+        }
     }
 
     /// For an object at this path of a larger document.
     pub fn at(path: &str) -> Decoder {
-        Decoder { path: path.to_owned(), ..Decoder::default() }
+        Decoder {
+            path: path.to_owned(),
+            ..Decoder::default()
+        }
     }
 
     pub fn has_errors(&self) -> bool {
@@ -61,11 +67,17 @@ impl Decoder {
     }
 
     pub(super) fn expected(&mut self, expected: Expected) {
-        self.mistakes.push(Mistake { path: shown(&self.path), expected });
+        self.mistakes.push(Mistake {
+            path: shown(&self.path),
+            expected,
+        });
     }
 
     pub(super) fn unknown(&mut self, key: &str, tenancy: Option<&'static str>) {
-        self.unknown_keys.push(UnknownKey { path: join(&shown(&self.path), key), tenancy });
+        self.unknown_keys.push(UnknownKey {
+            path: join(&shown(&self.path), key),
+            tenancy,
+        });
     }
 
     pub(super) fn in_field(&mut self, key: &str, decode: &mut dyn FnMut(&mut Decoder)) {
@@ -88,7 +100,10 @@ impl Decoder {
     /// The keys and values of an object, or of all blocks that HCL has for it.
     pub(super) fn members<'a>(&mut self, value: &'a Value) -> Vec<(&'a str, &'a Value)> {
         let blocks = blocks(value);
-        if blocks.iter().any(|block| !block.is_object() && !block.is_null()) {
+        if blocks
+            .iter()
+            .any(|block| !block.is_object() && !block.is_null())
+        {
             self.expected(Expected::Object);
         }
         let members = blocks.into_iter().filter_map(Value::as_object).flatten();
@@ -105,7 +120,11 @@ pub(super) fn blocks(value: &Value) -> Vec<&Value> {
 }
 
 pub(super) fn join(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+    if path.is_empty() {
+        key.to_owned()
+    } else {
+        format!("{path}.{key}")
+    }
 }
 
 /// Source: recordings config_entry/.

@@ -140,6 +140,10 @@ impl<T: Word> Field for Keyword<T> {
     }
 
     fn heap_bytes(&self) -> usize {
-        if let Keyword::Unknown(text) = self { text.heap_bytes() } else { 0 }
+        if let Keyword::Unknown(text) = self {
+            text.heap_bytes()
+        } else {
+            0
+        }
     }
 }

@@ -119,9 +119,15 @@ fn decode_object(object: &mut dyn Object, value: &Value, decoder: &mut Decoder) 
         check_key(keys, name, value, decoder);
     }
     for (key, field) in keys.iter().zip(object.fields_mut()) {
-        let given = || members.iter().filter(|(name, _)| is_same_field(name, key.name));
+        let given = || {
+            members
+                .iter()
+                .filter(|(name, _)| is_same_field(name, key.name))
+        };
         let exact = given().find(|(name, _)| *name == key.name);
-        let Some((_, value)) = exact.or(given().next()) else { continue };
+        let Some((_, value)) = exact.or(given().next()) else {
+            continue;
+        };
         decoder.in_field(key.name, &mut |decoder| {
             if given().count() > 1 {
                 decoder.expected(Expected::OneValue);

@@ -56,13 +56,22 @@ impl Field for String {
 
     fn heap_bytes(&self) -> usize {
         const ALLOCATOR_BYTES: usize = 24;
-        if self.is_empty() { 0 } else { self.len() + ALLOCATOR_BYTES }
+        if self.is_empty() {
+            0
+        } else {
+            self.len() + ALLOCATOR_BYTES
+        }
     }
 }
 
 impl Field for bool {
     fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
-        store(self, digits_of(value).as_deref().and_then(parse_bool), Expected::Bool, decoder);
+        store(
+            self,
+            digits_of(value).as_deref().and_then(parse_bool),
+            Expected::Bool,
+            decoder,
+        );
     }
 
     fn encode(&self, _: DurationForm) -> Value {
@@ -104,8 +113,11 @@ integers!(i64 => Integer, u16 => Unsigned, u32 => Unsigned, u64 => Unsigned);
 /// A bare number counts nanoseconds.
 impl Field for GoDuration {
     fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
-        let read =
-            if value.is_number() { number_of(value).map(GoDuration) } else { number_of(value) };
+        let read = if value.is_number() {
+            number_of(value).map(GoDuration)
+        } else {
+            number_of(value)
+        };
         store(self, read, Expected::Duration, decoder);
     }
 
@@ -241,7 +253,9 @@ pub(crate) fn json_heap_bytes(value: &Value) -> usize {
                 + items.iter().map(json_heap_bytes).sum::<usize>()
         }
         Value::Object(members) => {
-            let own = members.iter().map(|(key, value)| key.heap_bytes() + json_heap_bytes(value));
+            let own = members
+                .iter()
+                .map(|(key, value)| key.heap_bytes() + json_heap_bytes(value));
             room(members.len()) * size_of::<(String, Value)>() + own.sum::<usize>()
         }
     }

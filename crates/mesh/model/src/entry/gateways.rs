@@ -90,6 +90,8 @@ objects! {
 impl IngressGateway {
     /// The services of all listeners.
     pub fn services(&self) -> impl Iterator<Item = &IngressService> {
-        self.listeners.iter().flat_map(|listener| listener.services.iter())
+        self.listeners
+            .iter()
+            .flat_map(|listener| listener.services.iter())
     }
 }

@@ -101,14 +101,21 @@ impl ServiceIntentions {
 
     /// True if the calls of one of its sources need a JWT.
     pub fn needs_jwt(&self, source: &IntentionSource) -> bool {
-        self.jwt.is_set() || source.permissions.iter().any(|permission| permission.jwt.is_set())
+        self.jwt.is_set()
+            || source
+                .permissions
+                .iter()
+                .any(|permission| permission.jwt.is_set())
     }
 
     pub(super) fn fill_defaults(&mut self) {
         for source in self.sources.iter_mut() {
             source.precedence = precedence(&source.name, &self.name);
             source.source_type = source.source_type.or(SourceType::Consul.into());
-            let rules = source.permissions.iter_mut().filter_map(|rule| rule.http.as_mut());
+            let rules = source
+                .permissions
+                .iter_mut()
+                .filter_map(|rule| rule.http.as_mut());
             for method in rules.flat_map(|http| &mut http.methods) {
                 *method = method.to_uppercase();
             }

@@ -79,6 +79,8 @@ keywords! {
 impl MeshHttp {
     pub fn normalization(&self) -> RequestNormalization {
         let incoming = self.incoming.as_ref();
-        incoming.and_then(|incoming| incoming.normalization.clone()).unwrap_or_default()
+        incoming
+            .and_then(|incoming| incoming.normalization.clone())
+            .unwrap_or_default()
     }
 }

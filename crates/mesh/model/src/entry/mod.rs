@@ -87,7 +87,10 @@ impl Entry {
         if sent.is_array() {
             return Err(DecodeError::List);
         }
-        let kind = sent.get("Kind").or(sent.get("kind")).ok_or(DecodeError::NoKind)?;
+        let kind = sent
+            .get("Kind")
+            .or(sent.get("kind"))
+            .ok_or(DecodeError::NoKind)?;
         let (entry, unknown_keys) = Entry::decode_as(kind.as_str().unwrap_or_default(), sent)?;
         if unknown_keys.is_empty() {
             Ok(entry)
@@ -160,7 +163,11 @@ fn lines(mistakes: &[Mistake]) -> String {
 /// Several errors as Consul lists them.
 pub fn error_list(errors: &[impl ToString]) -> String {
     let line = |error: &dyn ToString| format!("\t* {}\n", error.to_string());
-    let lines: String = errors.iter().take(ERRORS_MAX).map(|error| line(error)).collect();
+    let lines: String = errors
+        .iter()
+        .take(ERRORS_MAX)
+        .map(|error| line(error))
+        .collect();
     let plural = if errors.len() == 1 { "" } else { "s" };
     format!("{} error{plural} occurred:\n{lines}", errors.len())
 }

@@ -85,7 +85,12 @@ impl EntryKind for ManualAddresses {
 impl From<ExportedService> for ApiExport {
     fn from(export: ExportedService) -> ApiExport {
         let peers = export.consumers.into_iter().map(|consumer| consumer.peer);
-        let consumers = ApiConsumers { peers: peers.filter(|peer| !peer.is_empty()).collect() };
-        ApiExport { service: export.name, consumers }
+        let consumers = ApiConsumers {
+            peers: peers.filter(|peer| !peer.is_empty()).collect(),
+        };
+        ApiExport {
+            service: export.name,
+            consumers,
+        }
     }
 }

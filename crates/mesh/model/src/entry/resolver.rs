@@ -121,6 +121,9 @@ impl ServiceResolver {
 
 impl Balancing {
     pub fn uses_hash(&self) -> bool {
-        matches!(self.policy.known(), Some(BalancingPolicy::RingHash | BalancingPolicy::Maglev))
+        matches!(
+            self.policy.known(),
+            Some(BalancingPolicy::RingHash | BalancingPolicy::Maglev)
+        )
     }
 }

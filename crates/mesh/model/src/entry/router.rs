@@ -108,11 +108,16 @@ keywords! {
 
 impl ServiceRouter {
     pub fn destinations(&self) -> impl Iterator<Item = &RouteDestination> {
-        self.routes.iter().filter_map(|route| route.destination.as_ref())
+        self.routes
+            .iter()
+            .filter_map(|route| route.destination.as_ref())
     }
 
     pub(super) fn fill_defaults(&mut self) {
-        let matchers = self.routes.iter_mut().filter_map(|route| route.matcher.as_mut());
+        let matchers = self
+            .routes
+            .iter_mut()
+            .filter_map(|route| route.matcher.as_mut());
         let matches = matchers.filter_map(|matcher| matcher.http.as_mut());
         for method in matches.flat_map(|http| &mut http.methods) {
             *method = method.to_uppercase();
@@ -123,6 +128,9 @@ impl ServiceRouter {
 impl ServiceRoute {
     /// An empty one takes every request.
     pub fn http_match(&self) -> HttpMatch {
-        self.matcher.as_ref().and_then(|matcher| matcher.http.clone()).unwrap_or_default()
+        self.matcher
+            .as_ref()
+            .and_then(|matcher| matcher.http.clone())
+            .unwrap_or_default()
     }
 }

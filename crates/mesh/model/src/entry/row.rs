@@ -49,7 +49,10 @@ impl Entry {
         let mut links = Vec::from_iter(self.linked_services().into_iter().cloned());
         links.order();
         links.dedup();
-        EntryRow { links, ..new_row(self.kind(), self.name(), self.as_field()) }
+        EntryRow {
+            links,
+            ..new_row(self.kind(), self.name(), self.as_field())
+        }
     }
 
     fn linked_services(&self) -> Vec<&String> {
@@ -59,20 +62,31 @@ impl Entry {
                 entry.sources.iter().map(|source| &source.name).collect()
             }
             Entry::IngressGateway(entry) => entry.services().map(|service| &service.name).collect(),
-            Entry::TerminatingGateway(entry) => {
-                entry.services.iter().map(|service| &service.name).filter(named).collect()
-            }
-            Entry::ServiceRouter(entry) => {
-                entry.destinations().map(|destination| &destination.service).filter(named).collect()
-            }
-            Entry::ServiceSplitter(entry) => {
-                entry.splits.iter().map(|split| &split.service).filter(named).collect()
-            }
+            Entry::TerminatingGateway(entry) => entry
+                .services
+                .iter()
+                .map(|service| &service.name)
+                .filter(named)
+                .collect(),
+            Entry::ServiceRouter(entry) => entry
+                .destinations()
+                .map(|destination| &destination.service)
+                .filter(named)
+                .collect(),
+            Entry::ServiceSplitter(entry) => entry
+                .splits
+                .iter()
+                .map(|split| &split.service)
+                .filter(named)
+                .collect(),
             Entry::ServiceResolver(entry) => {
                 let failovers = entry.failover.values();
                 let targets = failovers.clone().flat_map(|failover| &failover.targets);
                 let redirects = entry.redirect.iter().chain(targets).map(|to| &to.service);
-                redirects.chain(failovers.map(|failover| &failover.service)).filter(named).collect()
+                redirects
+                    .chain(failovers.map(|failover| &failover.service))
+                    .filter(named)
+                    .collect()
             }
             _ => Vec::new(),
         }
@@ -134,5 +148,9 @@ pub fn shown(row: &EntryRow) -> StoredEntry {
 /// If Consul has no such kind.
 pub fn archived(row: &EntryRow) -> Result<StoredEntry, DecodeError> {
     let (entry, _) = Entry::decode_as(&row.kind, &stored_json(row))?;
-    Ok(StoredEntry::new(row, entry.as_field().encode(DurationForm::Nanos), None))
+    Ok(StoredEntry::new(
+        row,
+        entry.as_field().encode(DurationForm::Nanos),
+        None,
+    ))
 }

@@ -7,14 +7,19 @@ use crate::settings::raw_config;
 
 impl From<&MeshGateway> for api::MeshGateway {
     fn from(MeshGateway { mode }: &MeshGateway) -> api::MeshGateway {
-        api::MeshGateway { mode: mode.to_string() }
+        api::MeshGateway {
+            mode: mode.to_string(),
+        }
     }
 }
 
 impl From<&Expose> for api::Expose {
     fn from(Expose { checks, paths }: &Expose) -> api::Expose {
         let paths = (!paths.is_empty()).then(|| paths.iter().map(api::ExposePath::from).collect());
-        api::Expose { checks: *checks, paths }
+        api::Expose {
+            checks: *checks,
+            paths,
+        }
     }
 }
 

@@ -15,9 +15,10 @@ fn filled(shape: &Shape, text: &str) -> Value {
         Shape::Bool | Shape::Number | Shape::Duration => text.len().min(1).into(),
         Shape::List(item) => json!([filled(item, text)]),
         Shape::Map(item) => json!({ "key": filled(item, text) }),
-        Shape::Object(fields) => {
-            fields.iter().map(|(key, shape)| (key.name, filled(shape, text))).collect()
-        }
+        Shape::Object(fields) => fields
+            .iter()
+            .map(|(key, shape)| (key.name, filled(shape, text)))
+            .collect(),
     }
 }
 
@@ -77,8 +78,14 @@ fn any_json() -> impl Strategy<Value = Value> {
                 Name service Action Weight Port connect_timeout Meta";
     let scalars = json!([null, "", "*", "allow", "5s", -1, 100, 0.5]);
     select(scalars.as_array().unwrap().clone()).prop_recursive(4, 12, 2, move |inner| {
-        let object = vec((select(Vec::from_iter(keys.split(' '))), inner.clone()), 0..3);
-        prop_oneof![object.prop_map(Value::from_iter), vec(inner, 0..3).prop_map(Value::from)]
+        let object = vec(
+            (select(Vec::from_iter(keys.split(' '))), inner.clone()),
+            0..3,
+        );
+        prop_oneof![
+            object.prop_map(Value::from_iter),
+            vec(inner, 0..3).prop_map(Value::from)
+        ]
     })
 }
 

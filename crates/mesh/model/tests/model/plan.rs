@@ -8,11 +8,17 @@ use tribune_mesh_model::stream::Update;
 /// An older proxy refuses unknown fields, and would then miss new intentions too.
 #[test]
 fn a_proxy_of_an_earlier_version_gets_no_newer_field() {
-    let upstream = Listener { role: Role::Upstream, ..Listener::default() };
+    let upstream = Listener {
+        role: Role::Upstream,
+        ..Listener::default()
+    };
     let mut plan = Plan {
         version: 7,
         listeners: vec![Listener::default(), upstream.clone()],
-        limits: Limits { max_streams: 7, ..Limits::default() },
+        limits: Limits {
+            max_streams: 7,
+            ..Limits::default()
+        },
         trusted_proxies: vec!["::1/128".parse().unwrap()],
         ..Plan::default()
     };
@@ -29,8 +35,14 @@ fn a_proxy_of_an_earlier_version_gets_no_newer_field() {
 #[test]
 fn a_partial_plan_changes_only_intentions_and_the_protocol_that_they_need() {
     let plan = |protocol, allows, roles: &[Role]| {
-        let splits = vec![Split { targets: vec![0], ..Split::default() }];
-        let routes = vec![Route { splits, ..Route::default() }];
+        let splits = vec![Split {
+            targets: vec![0],
+            ..Split::default()
+        }];
+        let routes = vec![Route {
+            splits,
+            ..Route::default()
+        }];
         let site = Site {
             protocol,
             intentions: vec![Rule::for_all("", allows)],
@@ -50,8 +62,14 @@ fn a_partial_plan_changes_only_intentions_and_the_protocol_that_they_need() {
     };
     let old = plan(Protocol::Tcp, true, &[Role::Inbound, Role::Upstream]);
     let new = plan(Protocol::Grpc, false, &[Role::Inbound]);
-    let merged = old.followed_by(Plan { is_partial: true, ..new.clone() });
-    assert_eq!(merged.listeners, [new.listeners[0].clone(), old.listeners[1].clone()]);
+    let merged = old.followed_by(Plan {
+        is_partial: true,
+        ..new.clone()
+    });
+    assert_eq!(
+        merged.listeners,
+        [new.listeners[0].clone(), old.listeners[1].clone()]
+    );
     assert!(merged.targets[0].is_http2 && !merged.is_partial);
 }
 
@@ -67,9 +85,18 @@ fn the_plan_of_an_earlier_agent_is_read() {
         "rewrites_host":false,"connect_timeout":"5s","response_timeout":"0s","requests_max":0,
         "balancing":null}],"identities":[],"host_names":[],"access_log":"","http":null,
         "warnings":[]}}"#;
-    let Ok(Update::Plan(plan)) = Update::from_line(line.as_bytes()) else { panic!() };
+    let Ok(Update::Plan(plan)) = Update::from_line(line.as_bytes()) else {
+        panic!()
+    };
     let site = &plan.listeners[0].sites[0];
     assert_eq!(site.protocol, Protocol::Tcp);
     assert_eq!(site.routes[0].splits[0].headers[0].request.set["a"], "b");
-    assert_eq!(plan.targets[0].files, TlsFiles { ca: Some("ca".into()), cert: None, key: None });
+    assert_eq!(
+        plan.targets[0].files,
+        TlsFiles {
+            ca: Some("ca".into()),
+            cert: None,
+            key: None
+        }
+    );
 }

@@ -9,7 +9,10 @@ use tribune_mesh_model::settings::{Binding, Findings, ProxySettings};
 
 fn read(config: Value) -> (ProxySettings, Findings) {
     let mut findings = Findings::default();
-    (ProxySettings::read(config.as_object().unwrap(), &mut findings), findings)
+    (
+        ProxySettings::read(config.as_object().unwrap(), &mut findings),
+        findings,
+    )
 }
 
 #[test]
@@ -20,12 +23,32 @@ fn keys_have_any_case_and_numbers_any_form() {
         "envoy_gateway_bind_addresses": [{ "lan": [{ "address": "::", "port": 1.0 }] }],
     }));
     assert_eq!(findings, Findings::default());
-    let ProxySettings { config, limits, trusted_networks } = settings;
+    let ProxySettings {
+        config,
+        limits,
+        trusted_networks,
+    } = settings;
     assert_eq!(config.protocol, Protocol::Http);
-    assert_eq!((config.max_inbound_connections, config.bind_port), (100, 8443));
-    assert_eq!(config.gateway_bindings["lan"], Binding { address: "::".into(), port: 1 });
+    assert_eq!(
+        (config.max_inbound_connections, config.bind_port),
+        (100, 8443)
+    );
+    assert_eq!(
+        config.gateway_bindings["lan"],
+        Binding {
+            address: "::".into(),
+            port: 1
+        }
+    );
     let idle_timeout = Duration::from_millis(1500);
-    assert_eq!(limits, Limits { idle_timeout, max_streams: 7, ..Limits::default() });
+    assert_eq!(
+        limits,
+        Limits {
+            idle_timeout,
+            max_streams: 7,
+            ..Limits::default()
+        }
+    );
     assert_eq!(trusted_networks, ["10.0.0.0/8".parse().unwrap()]);
 }
 
@@ -42,7 +65,10 @@ fn a_value_that_cannot_be_used_is_named() {
         ("protocol", json!("udp")),
     ] {
         let (_, findings) = read(json!({ key: value }));
-        assert!(matches!(&*findings.invalid, [why] if why.contains(key)), "{findings:?}");
+        assert!(
+            matches!(&*findings.invalid, [why] if why.contains(key)),
+            "{findings:?}"
+        );
     }
 }
 

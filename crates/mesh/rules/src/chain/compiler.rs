@@ -35,8 +35,16 @@ pub(crate) fn compile_within(
     request: &ChainRequest<'_>,
     bytes_max: usize,
 ) -> Result<Chain, ChainError> {
-    let ChainRequest { service, subset, datacenter, .. } = *request;
-    let mut compiler = Compiler { bytes_max, ..Compiler::new(entries, request) };
+    let ChainRequest {
+        service,
+        subset,
+        datacenter,
+        ..
+    } = *request;
+    let mut compiler = Compiler {
+        bytes_max,
+        ..Compiler::new(entries, request)
+    };
     let start = ChainTarget {
         service: service.to_owned(),
         subset: subset.to_owned(),
@@ -50,27 +58,44 @@ pub(crate) fn compile_within(
         compiler.take(router.heap_bytes())?;
     }
     let mut routes = Vec::new();
-    let definitions = router.iter().flat_map(|router| router.routes.iter().cloned());
+    let definitions = router
+        .iter()
+        .flat_map(|router| router.routes.iter().cloned());
     for definition in definitions.chain([default_route(service)]) {
         let target = match &definition.destination {
             Some(destination) => moved(&start, &destination.service, &destination.subset),
             None => start.clone(),
         };
-        let splitter = compiler.splitter_of(&target, &[]).map(|_| target.service.clone());
+        let splitter = compiler
+            .splitter_of(&target, &[])
+            .map(|_| target.service.clone());
         let splits = compiler.splits(target, &[])?;
         // In a plan, each split has the headers of its route.
-        let header_bytes = (definition.destination.as_ref())
-            .map_or(0, |to| to.request_headers.heap_bytes() + to.response_headers.heap_bytes());
+        let header_bytes = (definition.destination.as_ref()).map_or(0, |to| {
+            to.request_headers.heap_bytes() + to.response_headers.heap_bytes()
+        });
         compiler.take(size::of_field(&definition) + splits.len() * header_bytes)?;
-        routes.push(ChainRoute { definition, splitter, splits });
+        routes.push(ChainRoute {
+            definition,
+            splitter,
+            splits,
+        });
     }
     let protocol = compiler.protocol.unwrap_or_default();
     let needs_http = router.is_some() || routes.iter().any(|route| route.splitter.is_some());
     if needs_http && !protocol.is_http() {
-        return Err(ChainError::NeedsHttp { chain: service.to_owned(), protocol });
+        return Err(ChainError::NeedsHttp {
+            chain: service.to_owned(),
+            protocol,
+        });
     }
     Ok(Chain {
-        protocol: request.overrides.protocol.or(protocol.into()).known().unwrap_or_default(),
+        protocol: request
+            .overrides
+            .protocol
+            .or(protocol.into())
+            .known()
+            .unwrap_or_default(),
         has_router: router.is_some(),
         routes,
         targets: compiler.targets,
@@ -78,14 +103,20 @@ pub(crate) fn compile_within(
 }
 
 fn default_route(service: &str) -> ServiceRoute {
-    let http = HttpMatch { path_prefix: "/".to_owned(), ..HttpMatch::default() };
+    let http = HttpMatch {
+        path_prefix: "/".to_owned(),
+        ..HttpMatch::default()
+    };
     let destination = RouteDestination {
         service: service.to_owned(),
         namespace: "default".to_owned(),
         partition: "default".to_owned(),
         ..RouteDestination::default()
     };
-    ServiceRoute { matcher: Some(RouteMatch { http: Some(http) }), destination: Some(destination) }
+    ServiceRoute {
+        matcher: Some(RouteMatch { http: Some(http) }),
+        destination: Some(destination),
+    }
 }
 
 struct Compiler<'a> {
@@ -139,9 +170,16 @@ impl<'a> Compiler<'a> {
             let resolver: ServiceResolver = self.entries.find_or_empty(service);
             self.bytes +=
                 size::of_field(&defaults) + splitter.heap_bytes() + size::of_field(&resolver);
-            ServiceEntries { defaults, splitter: splitter.map(Arc::new), resolver: resolver.into() }
+            ServiceEntries {
+                defaults,
+                splitter: splitter.map(Arc::new),
+                resolver: resolver.into(),
+            }
         };
-        self.decoded.entry(service.to_owned()).or_insert_with(|| decode().into()).clone()
+        self.decoded
+            .entry(service.to_owned())
+            .or_insert_with(|| decode().into())
+            .clone()
     }
 
     /// A caller that speaks only TCP passes routers and splitters by.
@@ -153,17 +191,28 @@ impl<'a> Compiler<'a> {
     fn note_protocol(&mut self, service: &str) -> Result<(), ChainError> {
         // In a chain, an entry without a protocol hides the global one.
         let own = self.entries_of(service);
-        let given =
-            own.defaults.as_ref().map_or(&self.global_protocol, |defaults| &defaults.protocol);
+        let given = own
+            .defaults
+            .as_ref()
+            .map_or(&self.global_protocol, |defaults| &defaults.protocol);
         let found = given.known().unwrap_or_default();
         let chain = self.request.service;
         let wanted = *self.protocol.get_or_insert(found);
         if found != wanted {
             let (chain, service) = (chain.to_owned(), service.to_owned());
-            return Err(ChainError::MixedProtocols { chain, service, found, wanted });
+            return Err(ChainError::MixedProtocols {
+                chain,
+                service,
+                found,
+                wanted,
+            });
         }
         self.steps += 1;
-        if self.steps > STEPS_MAX { Err(ChainError::TooLong(chain.to_owned())) } else { Ok(()) }
+        if self.steps > STEPS_MAX {
+            Err(ChainError::TooLong(chain.to_owned()))
+        } else {
+            Ok(())
+        }
     }
 
     /// `outer` has the services of the splitters that lead here. A split to the splitter's own
@@ -176,7 +225,10 @@ impl<'a> Compiler<'a> {
         let applies = self.reads_requests()
             && target.subset.is_empty()
             && outer.last() != Some(&&*target.service);
-        self.entries_of(&target.service).splitter.clone().filter(|_| applies)
+        self.entries_of(&target.service)
+            .splitter
+            .clone()
+            .filter(|_| applies)
     }
 
     fn splits(
@@ -186,11 +238,17 @@ impl<'a> Compiler<'a> {
     ) -> Result<Vec<ChainSplit>, ChainError> {
         let Some(splitter) = self.splitter_of(&target, outer) else {
             let targets = self.with_failover(target)?;
-            return Ok(vec![ChainSplit { definitions: Vec::new(), percent: 100.0, targets }]);
+            return Ok(vec![ChainSplit {
+                definitions: Vec::new(),
+                percent: 100.0,
+                targets,
+            }]);
         };
         let path = [outer, &[&target.service]].concat();
         if outer.contains(&&*target.service) {
-            return Err(ChainError::SplitterCycle(path.into_iter().map(str::to_owned).collect()));
+            return Err(ChainError::SplitterCycle(
+                path.into_iter().map(str::to_owned).collect(),
+            ));
         } else if path.len() > DEPTH_MAX {
             return Err(ChainError::TooDeep(self.request.service.to_owned()));
         }
@@ -229,11 +287,19 @@ impl<'a> Compiler<'a> {
         let mut target = self.follow_redirects(target)?;
         let own = self.entries_of(&target.service);
         check_target(&target, own.defaults.as_ref())?;
-        let times = [self.request.overrides.connect_timeout, target.resolver.connect_timeout];
-        target.connect_timeout =
-            times.into_iter().find(|time| time.0 > 0).unwrap_or(CONNECT_TIMEOUT);
+        let times = [
+            self.request.overrides.connect_timeout,
+            target.resolver.connect_timeout,
+        ];
+        target.connect_timeout = times
+            .into_iter()
+            .find(|time| time.0 > 0)
+            .unwrap_or(CONNECT_TIMEOUT);
         let (resolver, id_bytes) = (&target.resolver, target.id().len());
-        let filter = resolver.subsets.get(&target.subset).map_or(0, Subset::heap_bytes);
+        let filter = resolver
+            .subsets
+            .get(&target.subset)
+            .map_or(0, Subset::heap_bytes);
         self.take(4 * id_bytes + filter + resolver.load_balancer.heap_bytes())?;
         self.targets.insert(target.id(), target.clone());
         Ok(target)
@@ -257,7 +323,11 @@ impl<'a> Compiler<'a> {
                 Some(next) => target = next,
                 None => {
                     let subset = or(&target.subset, &resolver.default_subset).to_owned();
-                    return Ok(ChainTarget { subset, resolver, ..target });
+                    return Ok(ChainTarget {
+                        subset,
+                        resolver,
+                        ..target
+                    });
                 }
             }
         }
@@ -269,9 +339,17 @@ fn check_target(
     target: &ChainTarget,
     defaults: Option<&ServiceDefaults>,
 ) -> Result<(), ChainError> {
-    let ChainTarget { service, subset, resolver, .. } = target;
+    let ChainTarget {
+        service,
+        subset,
+        resolver,
+        ..
+    } = target;
     if !subset.is_empty() && !resolver.subsets.contains_key(subset) {
-        return Err(ChainError::UnknownSubset { service: service.clone(), subset: subset.clone() });
+        return Err(ChainError::UnknownSubset {
+            service: service.clone(),
+            subset: subset.clone(),
+        });
     }
     let what = if defaults.is_none_or(|defaults| defaults.external_sni.is_empty()) {
         return Ok(());
@@ -284,7 +362,10 @@ fn check_target(
     } else {
         return Ok(());
     };
-    Err(ChainError::External { service: service.clone(), what })
+    Err(ChainError::External {
+        service: service.clone(),
+        what,
+    })
 }
 
 fn failover_targets(
@@ -293,15 +374,24 @@ fn failover_targets(
 ) -> impl Iterator<Item = ChainTarget> {
     let named = || moved(target, &failover.service, &failover.subset);
     let listed = failover.targets.iter().map(|to| redirected(target, to));
-    let in_datacenter = move |name: &String| ChainTarget { datacenter: name.clone(), ..named() };
+    let in_datacenter = move |name: &String| ChainTarget {
+        datacenter: name.clone(),
+        ..named()
+    };
     let has_no_list = failover.targets.is_empty() && failover.datacenters.is_empty();
-    listed.chain(failover.datacenters.iter().map(in_datacenter)).chain(has_no_list.then(named))
+    listed
+        .chain(failover.datacenters.iter().map(in_datacenter))
+        .chain(has_no_list.then(named))
 }
 
 /// The target that a route or a split makes of another one. An empty name keeps what that has.
 fn moved(from: &ChainTarget, service: &str, subset: &str) -> ChainTarget {
     let service = or(service, &from.service);
-    let own_subset = if service == from.service { &*from.subset } else { "" };
+    let own_subset = if service == from.service {
+        &*from.subset
+    } else {
+        ""
+    };
     ChainTarget {
         service: service.to_owned(),
         subset: or(subset, own_subset).to_owned(),

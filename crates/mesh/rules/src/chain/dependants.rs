@@ -11,7 +11,10 @@ pub fn with_dependants(entries: &EntryTables, name: &str) -> Vec<String> {
     for chain_kind in &kind::OF_CHAIN {
         for row in entries.list(chain_kind) {
             for link in &row.links {
-                linked_from.entry(link.to_ascii_lowercase()).or_default().push(row.as_ref());
+                linked_from
+                    .entry(link.to_ascii_lowercase())
+                    .or_default()
+                    .push(row.as_ref());
             }
         }
     }
@@ -20,7 +23,10 @@ pub fn with_dependants(entries: &EntryTables, name: &str) -> Vec<String> {
     seen.insert(name.to_ascii_lowercase());
     let mut visited = 0;
     while let Some(service) = found.get(visited) {
-        for row in linked_from.remove(&service.to_ascii_lowercase()).unwrap_or_default() {
+        for row in linked_from
+            .remove(&service.to_ascii_lowercase())
+            .unwrap_or_default()
+        {
             if seen.insert(row.key().name) {
                 found.push(row.name.clone());
             }

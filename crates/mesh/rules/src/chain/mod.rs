@@ -90,7 +90,12 @@ pub enum ChainError {
         "discovery chain {chain:?} uses inconsistent protocols; service {service:?} has \
          \"{found}\" which is not \"{wanted}\""
     )]
-    MixedProtocols { chain: String, service: String, found: Protocol, wanted: Protocol },
+    MixedProtocols {
+        chain: String,
+        service: String,
+        found: Protocol,
+        wanted: Protocol,
+    },
     #[error("discovery chain {0:?} has more than {STEPS_MAX} steps, {OVER_LIMIT}")]
     TooLong(String),
     #[error(
@@ -137,8 +142,14 @@ impl ChainTarget {
 
     /// The service, after its subset if it has one.
     pub fn name(&self) -> String {
-        let ChainTarget { service, subset, .. } = self;
-        if subset.is_empty() { service.clone() } else { format!("{subset}.{service}") }
+        let ChainTarget {
+            service, subset, ..
+        } = self;
+        if subset.is_empty() {
+            service.clone()
+        } else {
+            format!("{subset}.{service}")
+        }
     }
 
     /// What a caller asks for by TLS, without the trust domain at its end.
@@ -148,14 +159,21 @@ impl ChainTarget {
 
     /// An empty one stands for all instances.
     pub fn subset_definition(&self) -> Subset {
-        self.resolver.subsets.get(&self.subset).cloned().unwrap_or_default()
+        self.resolver
+            .subsets
+            .get(&self.subset)
+            .cloned()
+            .unwrap_or_default()
     }
 }
 
 /// The protocol that the proxies of a service expect from their callers.
 pub fn protocol_of(entries: &EntryTables, service: &str) -> Protocol {
     let own = entries.find_or_empty::<ServiceDefaults>(service).protocol;
-    own.or(entries.proxy_defaults().protocol()).to_lowercase().known().unwrap_or_default()
+    own.or(entries.proxy_defaults().protocol())
+        .to_lowercase()
+        .known()
+        .unwrap_or_default()
 }
 
 /// True if the `proxies` of a service pass on connections. The registration of a proxy may name
@@ -167,13 +185,19 @@ pub fn speaks_tcp<'a>(
 ) -> bool {
     let names_another = |row: &ServiceRow| {
         let config = NodeService::from(row).proxy.config.unwrap_or_default();
-        config.iter().any(|(key, value)| is_same_field(key, "protocol") && value != "tcp")
+        config
+            .iter()
+            .any(|(key, value)| is_same_field(key, "protocol") && value != "tcp")
     };
     !protocol_of(entries, service).is_http() && !proxies.any(names_another)
 }
 
 /// A weight in hundredths of a percent.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "it saturates"
+)]
 pub(crate) fn hundredths(percent: f64) -> u32 {
     (percent * 100.0).round() as u32
 }

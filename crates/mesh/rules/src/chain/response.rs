@@ -31,12 +31,18 @@ pub fn shown(
 ) -> Result<ApiChain, ChainError> {
     let chain = compile(entries, request)?;
     let service = request.service;
-    let mut graph = Graph { chain: &chain, nodes: BTreeMap::new() };
+    let mut graph = Graph {
+        chain: &chain,
+        nodes: BTreeMap::new(),
+    };
     let start_node = graph.add_start(service);
     let only_resolves =
         !chain.has_router && chain.routes.iter().all(|route| route.splitter.is_none());
     let targets = chain.targets.iter().map(|(id, target)| {
-        (id.clone(), shown_target(entries, &request.overrides, target, trust_domain))
+        (
+            id.clone(),
+            shown_target(entries, &request.overrides, target, trust_domain),
+        )
     });
     Ok(ApiChain {
         service_name: service.to_owned(),
@@ -44,7 +50,10 @@ pub fn shown(
         partition: DEFAULT.to_owned(),
         datacenter: request.datacenter.to_owned(),
         customization_hash: customization_hash(&request.overrides),
-        is_default: only_resolves && entries.find_or_empty::<ServiceResolver>(service).is_default(),
+        is_default: only_resolves
+            && entries
+                .find_or_empty::<ServiceResolver>(service)
+                .is_default(),
         protocol: request.overrides.protocol.or(chain.protocol.into()),
         service_meta: entries.find_or_empty::<ServiceDefaults>(service).meta,
         start_node,
@@ -65,8 +74,14 @@ fn customization_hash(overrides: &ChainOverrides) -> String {
     let gateway = fnv1(b"MeshGatewayConfig") ^ field(b"Mode", fnv1(mode.as_bytes()));
     let hash = fnv1(b"")
         ^ field(b"OverrideMeshGateway", gateway)
-        ^ field(b"OverrideProtocol", fnv1(overrides.protocol.as_str().as_bytes()))
-        ^ field(b"OverrideConnectTimeout", fnv1(&overrides.connect_timeout.0.to_le_bytes()));
+        ^ field(
+            b"OverrideProtocol",
+            fnv1(overrides.protocol.as_str().as_bytes()),
+        )
+        ^ field(
+            b"OverrideConnectTimeout",
+            fnv1(&overrides.connect_timeout.0.to_le_bytes()),
+        );
     format!("{hash:x}").chars().take(8).collect()
 }
 
@@ -84,7 +99,14 @@ struct Graph<'a> {
 impl Graph<'_> {
     fn add(&mut self, node_type: NodeType, name: String, node: ApiNode) -> String {
         let key = format!("{node_type}:{name}");
-        self.nodes.insert(key.clone(), ApiNode { node_type: node_type.into(), name, ..node });
+        self.nodes.insert(
+            key.clone(),
+            ApiNode {
+                node_type: node_type.into(),
+                name,
+                ..node
+            },
+        );
         key
     }
 
@@ -92,44 +114,76 @@ impl Graph<'_> {
         let mut routes = Vec::new();
         for route in &self.chain.routes {
             let next_node = self.add_next(route);
-            routes.push(ApiRoute { definition: route.definition.clone(), next_node });
+            routes.push(ApiRoute {
+                definition: route.definition.clone(),
+                next_node,
+            });
         }
         if !self.chain.has_router {
             return routes.pop().unwrap_or_default().next_node;
         }
         let name = format!("{service}.default.default");
-        self.add(NodeType::Router, name, ApiNode { routes, ..ApiNode::default() })
+        self.add(
+            NodeType::Router,
+            name,
+            ApiNode {
+                routes,
+                ..ApiNode::default()
+            },
+        )
     }
 
     fn add_next(&mut self, route: &ChainRoute) -> String {
         let mut node = ApiNode::default();
         for split in &route.splits {
             let next_node = self.add_resolver(split).unwrap_or_default();
-            let Some(definition) = split.definitions.last().cloned() else { return next_node };
+            let Some(definition) = split.definitions.last().cloned() else {
+                return next_node;
+            };
             // A splitter shows the first policy that hashes.
             if node.load_balancer.is_none() {
-                let own = self.nodes.get(&next_node).and_then(|next| next.load_balancer.clone());
+                let own = self
+                    .nodes
+                    .get(&next_node)
+                    .and_then(|next| next.load_balancer.clone());
                 node.load_balancer = own.filter(Balancing::uses_hash);
             }
             let weight = Percent::from_hundredths(hundredths(split.percent));
-            node.splits.push(ApiSplit { definition, weight, next_node });
+            node.splits.push(ApiSplit {
+                definition,
+                weight,
+                next_node,
+            });
         }
-        let name = format!("{}.default.default", route.splitter.as_deref().unwrap_or_default());
+        let name = format!(
+            "{}.default.default",
+            route.splitter.as_deref().unwrap_or_default()
+        );
         self.add(NodeType::Splitter, name, node)
     }
 
     fn add_resolver(&mut self, split: &ChainSplit) -> Option<String> {
         let (id, others) = split.targets.split_first()?;
-        let ChainTarget { resolver, connect_timeout, .. } = self.chain.targets.get(id)?;
+        let ChainTarget {
+            resolver,
+            connect_timeout,
+            ..
+        } = self.chain.targets.get(id)?;
         let shown = ApiResolver {
             connect_timeout: *connect_timeout,
             is_default: resolver.is_default(),
             request_timeout: Nanos(resolver.request_timeout),
             target: id.clone(),
-            failover: (!others.is_empty()).then(|| ApiFailover { targets: others.to_vec() }),
+            failover: (!others.is_empty()).then(|| ApiFailover {
+                targets: others.to_vec(),
+            }),
         };
         let load_balancer = resolver.load_balancer.clone();
-        let node = ApiNode { resolver: Some(shown), load_balancer, ..ApiNode::default() };
+        let node = ApiNode {
+            resolver: Some(shown),
+            load_balancer,
+            ..ApiNode::default()
+        };
         Some(self.add(NodeType::Resolver, id.clone(), node))
     }
 }
@@ -160,10 +214,15 @@ fn shown_target(
     };
     if !shown.is_external {
         let mode = own.mesh_gateway.mode.or(global.mesh_gateway.mode);
-        shown.mesh_gateway = MeshGateway { mode: overrides.mesh_gateway.mode.or(mode) };
+        shown.mesh_gateway = MeshGateway {
+            mode: overrides.mesh_gateway.mode.or(mode),
+        };
         let dialed_directly =
             own.transparent_proxy.dialed_directly || global.transparent_proxy.dialed_directly;
-        shown.transparent_proxy = TransparentProxy { dialed_directly, ..Default::default() };
+        shown.transparent_proxy = TransparentProxy {
+            dialed_directly,
+            ..Default::default()
+        };
     }
     shown
 }

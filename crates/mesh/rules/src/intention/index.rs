@@ -15,7 +15,10 @@ pub struct IntentionIndex<'a> {
 
 impl<'a> IntentionIndex<'a> {
     pub fn new(entries: &'a EntryTables) -> IntentionIndex<'a> {
-        IntentionIndex { entries, decoded: SortedMap::new() }
+        IntentionIndex {
+            entries,
+            decoded: SortedMap::new(),
+        }
     }
 
     /// The intention that decides for a call.
@@ -27,7 +30,9 @@ impl<'a> IntentionIndex<'a> {
             candidates.extend(by_source.get(call.source));
             candidates.extend(by_source.get(WILDCARD));
         }
-        candidates.into_iter().min_by_key(|intention| intention.rank())
+        candidates
+            .into_iter()
+            .min_by_key(|intention| intention.rank())
     }
 
     /// Decodes the entry of a destination if there is one, and returns the entry's name.
@@ -37,7 +42,9 @@ impl<'a> IntentionIndex<'a> {
             let mut by_source = SortedMap::new();
             for intention in Intention::of_row(row) {
                 if intention.source.peer.is_empty() {
-                    by_source.entry(intention.source.name.clone()).or_insert(intention);
+                    by_source
+                        .entry(intention.source.name.clone())
+                        .or_insert(intention);
                 }
             }
             by_source

@@ -31,7 +31,10 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
     let before = callers(earlier);
     let now = callers(versions.source);
     merged.retain(|name, _| now.contains_key(name) || !before.contains_key(name));
-    merged.extend(now.into_iter().filter(|(name, theirs)| before.get(name) != Some(theirs)));
+    merged.extend(
+        now.into_iter()
+            .filter(|(name, theirs)| before.get(name) != Some(theirs)),
+    );
     entry_of(versions, merged)
 }
 
@@ -50,14 +53,26 @@ pub fn without_deleted(
             || Reach::of(own) == Reach::Nothing
             || !was_deleted(&caller.name, &caller.peer)
     });
-    entry_of(Versions { copy: Some(entry), source: side.filter(|_| kept.len() < count) }, kept)
+    entry_of(
+        Versions {
+            copy: Some(entry),
+            source: side.filter(|_| kept.len() < count),
+        },
+        kept,
+    )
 }
 
 /// The copy without the intentions that allow something: the source has deleted the entry.
 pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
     let mut kept = callers(Some(copy));
     kept.retain(|_, own| Reach::of(own) == Reach::Nothing);
-    entry_of(Versions { copy: Some(copy), source: None }, kept)
+    entry_of(
+        Versions {
+            copy: Some(copy),
+            source: None,
+        },
+        kept,
+    )
 }
 
 /// The intentions in words.
@@ -101,8 +116,15 @@ type Callers = SortedMap<CallerKey, IntentionSource>;
 
 fn callers(row: Option<&EntryRow>) -> Callers {
     let entry: ServiceIntentions = row.map(read_row).unwrap_or_default();
-    let key = |own: &IntentionSource| CallerKey { name: own.name.clone(), peer: own.peer.clone() };
-    entry.sources.iter().map(|source| (key(source), source.clone())).collect()
+    let key = |own: &IntentionSource| CallerKey {
+        name: own.name.clone(),
+        peer: own.peer.clone(),
+    };
+    entry
+        .sources
+        .iter()
+        .map(|source| (key(source), source.clone()))
+        .collect()
 }
 
 /// An entry that one side already has stays as it is, byte for byte.
@@ -113,9 +135,20 @@ fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<
     }
     let base = copy.or(source).filter(|_| !merged.is_empty())?;
     // A field of a later version, which may restrict access, would get lost.
-    if source.into_iter().chain(copy).any(|side| Entry::parse(side.json.expose()).is_err()) {
+    if source
+        .into_iter()
+        .chain(copy)
+        .any(|side| Entry::parse(side.json.expose()).is_err())
+    {
         return copy.cloned();
     }
     let sources = Vec::from_iter(merged.into_values()).into();
-    Some(Entry::from(ServiceIntentions { sources, ..read_row(base) }).with_defaults().to_row())
+    Some(
+        Entry::from(ServiceIntentions {
+            sources,
+            ..read_row(base)
+        })
+        .with_defaults()
+        .to_row(),
+    )
 }

@@ -35,8 +35,12 @@ impl Intention {
     /// The intentions of these entries, in the order in which they decide.
     pub fn all(rows: &[Arc<EntryRow>]) -> Vec<Intention> {
         let tables = EntryTables::of(rows);
-        let mut all =
-            Vec::from_iter(tables.list(kind::INTENTIONS).into_iter().flat_map(Intention::of_row));
+        let mut all = Vec::from_iter(
+            tables
+                .list(kind::INTENTIONS)
+                .into_iter()
+                .flat_map(Intention::of_row),
+        );
         all.order_by_cached_key(Intention::rank);
         all
     }
@@ -96,16 +100,33 @@ impl Intention {
     }
 
     pub fn name(&self) -> String {
-        let jwt = if self.needs_jwt { ", which needs a JWT" } else { "" };
+        let jwt = if self.needs_jwt {
+            ", which needs a JWT"
+        } else {
+            ""
+        };
         format!("{} => {}{jwt}", self.source.name, self.entry.name)
     }
 
     /// The reason that `authorize` gives.
     pub fn reason(&self) -> String {
-        let IntentionSource { name, precedence, legacy_id, permissions, .. } = &self.source;
-        let id = if legacy_id.is_empty() { String::new() } else { format!("ID: {legacy_id}, ") };
+        let IntentionSource {
+            name,
+            precedence,
+            legacy_id,
+            permissions,
+            ..
+        } = &self.source;
+        let id = if legacy_id.is_empty() {
+            String::new()
+        } else {
+            format!("ID: {legacy_id}, ")
+        };
         let (layer, verdict) = match permissions.len() {
-            0 => (4, format!("Action: {}", if self.allows() { "ALLOW" } else { "DENY" })),
+            0 => (
+                4,
+                format!("Action: {}", if self.allows() { "ALLOW" } else { "DENY" }),
+            ),
             count => (7, format!("Permissions: {count}")),
         };
         format!(
@@ -148,7 +169,12 @@ impl Intention {
             Verdict::Deny => (false, Vec::new()),
             Verdict::ByRequest => (allows_by_default, self.source.permissions),
         };
-        Rule { source: self.source.name, name, allows, permissions }
+        Rule {
+            source: self.source.name,
+            name,
+            allows,
+            permissions,
+        }
     }
 }
 
@@ -168,7 +194,11 @@ pub struct CallerRules<'a> {
 
 impl<'a> CallerRules<'a> {
     pub fn new(entries: &'a EntryTables, allows_by_default: bool) -> CallerRules<'a> {
-        CallerRules { entries, to_all: Intention::to(entries, WILDCARD), allows_by_default }
+        CallerRules {
+            entries,
+            to_all: Intention::to(entries, WILDCARD),
+            allows_by_default,
+        }
     }
 
     /// The rules for one service, in the order in which they decide. The last one is the default.

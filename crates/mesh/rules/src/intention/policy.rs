@@ -35,12 +35,22 @@ struct RequestRule {
 
 impl Policy {
     pub fn new(rules: &[Rule]) -> Policy {
-        Policy(rules.iter().map(|rule| (rule.source.clone(), Decision::new(rule).into())).collect())
+        Policy(
+            rules
+                .iter()
+                .map(|rule| (rule.source.clone(), Decision::new(rule).into()))
+                .collect(),
+        )
     }
 
     pub fn of(&self, caller: &str) -> Arc<Decision> {
-        let found = self.0.iter().find(|(source, _)| source == caller || source == WILDCARD);
-        found.map(|(_, decision)| decision.clone()).unwrap_or_default()
+        let found = self
+            .0
+            .iter()
+            .find(|(source, _)| source == caller || source == WILDCARD);
+        found
+            .map(|(_, decision)| decision.clone())
+            .unwrap_or_default()
     }
 }
 
@@ -63,10 +73,24 @@ pub fn normal_forms(permission: &Permission) -> Vec<RequestCondition> {
 }
 
 impl Decision {
-    fn new(Rule { name, allows, permissions, .. }: &Rule) -> Decision {
+    fn new(
+        Rule {
+            name,
+            allows,
+            permissions,
+            ..
+        }: &Rule,
+    ) -> Decision {
         match request_rules(permissions) {
-            Ok(permissions) => Decision { name: name.clone(), allows: *allows, permissions },
-            Err(why) => Decision { name: format!("{name}: {why}"), ..Decision::default() },
+            Ok(permissions) => Decision {
+                name: name.clone(),
+                allows: *allows,
+                permissions,
+            },
+            Err(why) => Decision {
+                name: format!("{name}: {why}"),
+                ..Decision::default()
+            },
         }
     }
 
@@ -76,7 +100,11 @@ impl Decision {
 
     /// True if the connection may carry something.
     pub fn allows_connection(&self, is_http: bool) -> bool {
-        if self.reads_requests() { is_http } else { self.allows }
+        if self.reads_requests() {
+            is_http
+        } else {
+            self.allows
+        }
     }
 
     /// The request has a normalized path. It must pass in every reading of that.
@@ -100,7 +128,10 @@ fn request_rules(permissions: &[Permission]) -> Result<Vec<RequestRule>, FilterE
     for permission in permissions {
         for form in normal_forms(permission) {
             let condition = RequestMatch::new(&form)?;
-            rules.push(RequestRule { condition, denies: permission.denies() });
+            rules.push(RequestRule {
+                condition,
+                denies: permission.denies(),
+            });
         }
     }
     Ok(rules)

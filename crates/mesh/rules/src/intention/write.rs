@@ -16,7 +16,11 @@ pub(crate) fn destination_of(entries: &EntryTables, id: &str) -> Option<String> 
                 .iter()
                 .any(|source| source.legacy_id == id)
     };
-    entries.list(kind::INTENTIONS).into_iter().find(|row| has_id(row)).map(|row| row.name.clone())
+    entries
+        .list(kind::INTENTIONS)
+        .into_iter()
+        .find(|row| has_id(row))
+        .map(|row| row.name.clone())
 }
 
 /// The entry after the write; none if it has no source left.
@@ -27,7 +31,9 @@ pub(crate) fn changed(
     sent: ApiIntention,
 ) -> Result<Option<Entry>, WriteError> {
     // An entry with a field of a later version is refused, so that the field is not lost.
-    let old = entries.get(kind::INTENTIONS, destination).map(|row| Entry::parse(row.json.expose()));
+    let old = entries
+        .get(kind::INTENTIONS, destination)
+        .map(|row| Entry::parse(row.json.expose()));
     let mut entry = match old.transpose()? {
         Some(Entry::ServiceIntentions(entry)) => *entry,
         _ => ServiceIntentions::new(destination, Vec::new()),
@@ -67,7 +73,10 @@ fn inherit(new: &mut IntentionSource, old: IntentionSource) {
 
 fn check(sent: &ApiIntention, destination: &str) -> Result<(), InvalidEntry> {
     if sent.id.is_empty() {
-        require!(sent.meta.values().all(String::is_empty), "Meta must not be specified");
+        require!(
+            sent.meta.values().all(String::is_empty),
+            "Meta must not be specified"
+        );
         return Ok(());
     }
     let mut errors = Vec::new();

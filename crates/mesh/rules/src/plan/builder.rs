@@ -45,10 +45,16 @@ impl<'a> Builder<'a> {
             ProxySettings::read(&proxy.config.clone().unwrap_or_default(), findings)
         };
         let mut findings = Findings::default();
-        let ProxySettings { config, limits, trusted_networks } = read(&proxy, &mut findings);
+        let ProxySettings {
+            config,
+            limits,
+            trusted_networks,
+        } = read(&proxy, &mut findings);
         // The defaults are for all kinds of proxies.
         let own = read(&registration.proxy, &mut Findings::default()).config;
-        findings.without_effect.extend(warnings::of_other_kinds(registration.kind, &own));
+        findings
+            .without_effect
+            .extend(warnings::of_other_kinds(registration.kind, &own));
         let mesh = inputs.entries.mesh();
         let tls = mesh.tls.unwrap_or_default();
         let is_strict = |side: Option<TlsSettings>| {
@@ -87,9 +93,13 @@ impl<'a> Builder<'a> {
             let why = ChainError::PlanTooLarge(self.routing.bytes_max);
             self.warn(format!("{why}, so a part of it is left out"));
         }
-        let mut plan = Plan { targets: self.routing.targets, ..self.plan };
+        let mut plan = Plan {
+            targets: self.routing.targets,
+            ..self.plan
+        };
         plan.warnings.extend(forbidden_warnings(self.inputs));
-        plan.warnings.extend(warnings::of_registration(&self.proxy, self.findings));
+        plan.warnings
+            .extend(warnings::of_registration(&self.proxy, self.findings));
         plan
     }
 
@@ -101,7 +111,8 @@ impl<'a> Builder<'a> {
     pub fn take_site(&mut self, intentions: &[Rule]) -> Result<(), ChainError> {
         let logs = &self.proxy.access_logs;
         let log_bytes = logs.text_format.len() + logs.json_format.len();
-        self.routing.take(size_of::<(Listener, Site)>() + log_bytes + size::of_rules(intentions))
+        self.routing
+            .take(size_of::<(Listener, Site)>() + log_bytes + size::of_rules(intentions))
     }
 
     /// Adds the listener for the calls of other services.
@@ -135,15 +146,24 @@ impl<'a> Builder<'a> {
         if let Some(why) = self.restriction(service) {
             return vec![Rule::for_all(&why.to_string(), false)];
         }
-        let PlanInputs { entries, allows_by_default, .. } = self.inputs;
-        let rules =
-            self.caller_rules.get_or_insert_with(|| CallerRules::new(entries, allows_by_default));
+        let PlanInputs {
+            entries,
+            allows_by_default,
+            ..
+        } = self.inputs;
+        let rules = self
+            .caller_rules
+            .get_or_insert_with(|| CallerRules::new(entries, allows_by_default));
         rules.of(service)
     }
 
     pub fn public_address(&self, port: i64) -> String {
         let registered = &self.registration.address;
-        let own = if registered.parse::<IpAddr>().is_ok() { registered } else { ALL_INTERFACES };
+        let own = if registered.parse::<IpAddr>().is_ok() {
+            registered
+        } else {
+            ALL_INTERFACES
+        };
         host_and_port(or(&self.config.bind_address, own), port)
     }
 
@@ -155,7 +175,11 @@ impl<'a> Builder<'a> {
         }
         let keeps_default = !self.config.gateway_no_default_bind;
         for listener in std::mem::take(&mut self.plan.listeners) {
-            let own_port = listener.address.rsplit(':').next().and_then(|port| port.parse().ok());
+            let own_port = listener
+                .address
+                .rsplit(':')
+                .next()
+                .and_then(|port| port.parse().ok());
             let mut addresses = BTreeSet::new();
             if keeps_default {
                 addresses.insert(listener.address.clone());
@@ -163,7 +187,11 @@ impl<'a> Builder<'a> {
             for binding in bindings.values() {
                 // An ingress gateway has its ports from its entry.
                 let has_port = binding.port > 0 && listener.role == Role::Inbound;
-                let port = if has_port { binding.port } else { own_port.unwrap_or(0) };
+                let port = if has_port {
+                    binding.port
+                } else {
+                    own_port.unwrap_or(0)
+                };
                 addresses.insert(host_and_port(or(&binding.address, ALL_INTERFACES), port));
             }
             // The port cannot be opened for one address and for all.
@@ -177,7 +205,10 @@ impl<'a> Builder<'a> {
             let bytes = size::of_listener(&listener, &self.routing.targets);
             for (position, address) in addresses.into_iter().enumerate() {
                 if position == 0 || self.take_site(&[]).and(self.routing.take(bytes)).is_ok() {
-                    self.plan.listeners.push(Listener { address, ..listener.clone() });
+                    self.plan.listeners.push(Listener {
+                        address,
+                        ..listener.clone()
+                    });
                 }
             }
         }
@@ -189,7 +220,10 @@ impl<'a> Builder<'a> {
             self.plan.listeners.push(Listener {
                 address: address.clone(),
                 role: Role::Metrics,
-                sites: vec![Site { protocol: Protocol::Http, ..Site::default() }],
+                sites: vec![Site {
+                    protocol: Protocol::Http,
+                    ..Site::default()
+                }],
                 ..Listener::default()
             });
         } else if !address.is_empty() {

@@ -10,7 +10,11 @@ use tribune_mesh_model::{EntryTables, Protocol};
 
 /// The services whose entries a sidecar needs: its own, and its upstreams.
 pub fn related_services(proxy: &ConnectProxy) -> Vec<String> {
-    let upstreams = proxy.upstreams.iter().flatten().filter(|upstream| !is_query(upstream));
+    let upstreams = proxy
+        .upstreams
+        .iter()
+        .flatten()
+        .filter(|upstream| !is_query(upstream));
     let names = upstreams.map(|upstream| &upstream.destination_name);
     let names = names.chain([&proxy.destination_service_name]);
     names.filter(|name| !name.is_empty()).cloned().collect()
@@ -25,14 +29,28 @@ pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProx
     let global = entries.proxy_defaults();
     let own = entries.find_or_empty::<ServiceDefaults>(&proxy.destination_service_name);
     let mut merged = proxy.clone();
-    inherit(&mut merged.mode, &[&own.mode, &global.mode], ToString::to_string);
-    inherit(&mut merged.mesh_gateway, &[&own.mesh_gateway, &global.mesh_gateway], Into::into);
+    inherit(
+        &mut merged.mode,
+        &[&own.mode, &global.mode],
+        ToString::to_string,
+    );
+    inherit(
+        &mut merged.mesh_gateway,
+        &[&own.mesh_gateway, &global.mesh_gateway],
+        Into::into,
+    );
     merged.expose.paths.take_if(|paths| paths.is_empty());
-    inherit(&mut merged.expose, &[&own.expose, &global.expose], Into::into);
+    inherit(
+        &mut merged.expose,
+        &[&own.expose, &global.expose],
+        Into::into,
+    );
     let transparent = [&own.transparent_proxy, &global.transparent_proxy];
     inherit(&mut merged.transparent_proxy, &transparent, Into::into);
     inherit(&mut merged.access_logs, &[&global.access_logs], Into::into);
-    merged.envoy_extensions.take_if(|extensions| extensions.is_empty());
+    merged
+        .envoy_extensions
+        .take_if(|extensions| extensions.is_empty());
     let extensions = [&own.envoy_extensions, &global.envoy_extensions];
     inherit(&mut merged.envoy_extensions, &extensions, |all| {
         Some(all.iter().map(Into::into).collect())
@@ -43,7 +61,11 @@ pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProx
         ("local_connect_timeout_ms", &own.local_connect_timeout_ms),
         ("local_request_timeout_ms", &own.local_request_timeout_ms),
     ]);
-    merged.config = layered([global.raw_config(), of_service, merged.config.unwrap_or_default()]);
+    merged.config = layered([
+        global.raw_config(),
+        of_service,
+        merged.config.unwrap_or_default(),
+    ]);
     let upstreams = merged.upstreams.iter_mut().flatten();
     for upstream in upstreams.filter(|upstream| !is_query(upstream)) {
         let theirs = entries.find_or_empty::<ServiceDefaults>(&upstream.destination_name);
@@ -94,7 +116,9 @@ fn upstream_config(
 /// The fields of an entry that are given, under the keys that they have in `Config`.
 fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
     let given = fields.iter().filter(|(_, field)| field.is_shown());
-    given.map(|(key, field)| ((*key).to_owned(), codec::encode(*field))).collect()
+    given
+        .map(|(key, field)| ((*key).to_owned(), codec::encode(*field)))
+        .collect()
 }
 
 /// A key of a later layer replaces that of an earlier one, in whatever spelling.

@@ -21,7 +21,11 @@ impl DirectName<'_> {
     pub fn parse(name: &str) -> DirectName<'_> {
         let (rest, datacenter) = name.rsplit_once('@').unwrap_or((name, ""));
         let (service, subset) = rest.rsplit_once('/').unwrap_or((rest, ""));
-        DirectName { service, subset, datacenter }
+        DirectName {
+            service,
+            subset,
+            datacenter,
+        }
     }
 }
 
@@ -32,9 +36,14 @@ pub fn direct(name: &str, inputs: PlanInputs<'_>) -> Plan {
     let mut plan = Plan::default();
     match routes(&mut routing, DirectName::parse(name), inputs) {
         Ok(routes) => plan.direct = Some(routes),
-        Err(why) => plan.warnings.push(format!("cannot resolve {name:?}: {why}")),
+        Err(why) => plan
+            .warnings
+            .push(format!("cannot resolve {name:?}: {why}")),
     }
-    let named = |target| Target { server_name: name_of(&target, inputs.datacenter), ..target };
+    let named = |target| Target {
+        server_name: name_of(&target, inputs.datacenter),
+        ..target
+    };
     plan.targets = routing.targets.into_iter().map(named).collect();
     plan.warnings.extend(forbidden_warnings(inputs));
     plan
@@ -56,9 +65,16 @@ fn routes(
     name: DirectName<'_>,
     inputs: PlanInputs<'_>,
 ) -> Result<DirectRoutes, ClosedUpstream> {
-    let DirectName { service, subset, .. } = name;
+    let DirectName {
+        service, subset, ..
+    } = name;
     let datacenter = &or(name.datacenter, inputs.datacenter).to_lowercase();
-    let mut request = ChainRequest { service, subset, datacenter, ..ChainRequest::default() };
+    let mut request = ChainRequest {
+        service,
+        subset,
+        datacenter,
+        ..ChainRequest::default()
+    };
     let site = routing.site(&request, SourceKind::Catalog, &UpstreamConfig::default())?;
     // With TCP, only the resolver applies.
     request.overrides.protocol = Protocol::Tcp.into();
@@ -70,5 +86,8 @@ fn routes(
     if own_targets.is_empty() {
         return Err(ClosedUpstream::Peer);
     }
-    Ok(DirectRoutes { routes: site.routes, own_targets })
+    Ok(DirectRoutes {
+        routes: site.routes,
+        own_targets,
+    })
 }

@@ -19,21 +19,44 @@ use crate::gateway;
 
 pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     let name = &builder.registration.service;
-    let entry = builder.inputs.entries.find::<IngressGateway>(name).unwrap_or_else(|| {
-        builder.warn(format!("there is no {} entry named {name:?} yet", kind::INGRESS));
-        IngressGateway::default()
-    });
+    let entry = builder
+        .inputs
+        .entries
+        .find::<IngressGateway>(name)
+        .unwrap_or_else(|| {
+            builder.warn(format!(
+                "there is no {} entry named {name:?} yet",
+                kind::INGRESS
+            ));
+            IngressGateway::default()
+        });
     builder.plan.identities.push(name.clone());
     if builder.restriction(name).is_some() {
         return;
     }
     // The check of the gateway connects to the port of its registration.
     let own_port = i64::from(builder.registration.port);
-    if own_port > 0 && entry.listeners.iter().all(|listener| listener.port != own_port) {
-        let condition = HttpMatch { path_exact: "/ready".to_owned(), ..HttpMatch::default() };
-        let routes = vec![Route { condition, is_probe: true, ..Route::default() }];
-        let site =
-            Site { service: name.clone(), protocol: Protocol::Http, routes, ..Site::default() };
+    if own_port > 0
+        && entry
+            .listeners
+            .iter()
+            .all(|listener| listener.port != own_port)
+    {
+        let condition = HttpMatch {
+            path_exact: "/ready".to_owned(),
+            ..HttpMatch::default()
+        };
+        let routes = vec![Route {
+            condition,
+            is_probe: true,
+            ..Route::default()
+        }];
+        let site = Site {
+            service: name.clone(),
+            protocol: Protocol::Http,
+            routes,
+            ..Site::default()
+        };
         builder.plan.listeners.push(Listener {
             address: builder.public_address(own_port),
             role: Role::Ingress,
@@ -54,13 +77,20 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
         || listener.services.iter().any(|service| service.tls.is_set())
     {
         let port = listener.port;
-        return builder.warn(format!("port {port} is closed: it needs a certificate from SDS"));
+        return builder.warn(format!(
+            "port {port} is closed: it needs a certificate from SDS"
+        ));
     }
     let protocol = listener.protocol.known().unwrap_or_default();
     let defaults = entry.defaults.clone().unwrap_or_default();
     let mut routes = Vec::new();
     for (service, item) in gateway::expand(&listener.services, builder.inputs.wildcard) {
-        match routes_to(builder, service, protocol, &upstream_config(&defaults, item)) {
+        match routes_to(
+            builder,
+            service,
+            protocol,
+            &upstream_config(&defaults, item),
+        ) {
             Ok(Some(found)) => {
                 let bytes = copies_bytes(builder, &found, item);
                 if builder.routing.take(bytes).is_err() {
@@ -81,7 +111,11 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
     }
     // The most specific host wins.
     routes.order_by_key(|route: &Route| {
-        (route.host.ends_with('*'), route.host.starts_with('*'), Reverse(route.host.len()))
+        (
+            route.host.ends_with('*'),
+            route.host.starts_with('*'),
+            Reverse(route.host.len()),
+        )
     });
     let has_tls = layers.iter().any(|tls| tls.enabled);
     // All listeners share one certificate.
@@ -94,33 +128,63 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
         let (allowed, of_servers): (_, Vec<_>) =
             gateway::host_names(entry).into_iter().partition(is_allowed);
         if let Some(host) = of_servers.first() {
-            builder.warn(format!("the certificate lacks {host:?}, which is the name of a server"));
+            builder.warn(format!(
+                "the certificate lacks {host:?}, which is the name of a server"
+            ));
         }
         builder.plan.host_names = allowed;
         builder.plan.host_names.push(format!("*.ingress.{domain}"));
-        builder.plan.host_names.push(format!("*.ingress.{datacenter}.{domain}"));
+        builder
+            .plan
+            .host_names
+            .push(format!("*.ingress.{datacenter}.{domain}"));
     }
     let service = builder.registration.service.clone();
     builder.plan.listeners.push(Listener {
         address: builder.public_address(listener.port),
-        role: if has_tls { Role::TlsIngress } else { Role::Ingress },
+        role: if has_tls {
+            Role::TlsIngress
+        } else {
+            Role::Ingress
+        },
         needs_tls13: listener_needs_tls13(&layers),
-        sites: vec![Site { service, protocol, routes, ..Site::default() }],
+        sites: vec![Site {
+            service,
+            protocol,
+            routes,
+            ..Site::default()
+        }],
         ..Listener::default()
     });
 }
 
 /// Each setting comes from the first of the layers that has it: the listener's, then the gateway's.
 fn listener_needs_tls13(layers: &[&GatewayTls]) -> bool {
-    let version = layers.iter().map(|tls| &tls.min_version).find(|version| version.is_set());
-    let suites = layers.iter().map(|tls| &tls.cipher_suites).find(|suites| !suites.is_empty());
-    needs_tls13(&version.cloned().unwrap_or_default(), suites.map_or(&[], Vec::as_slice))
+    let version = layers
+        .iter()
+        .map(|tls| &tls.min_version)
+        .find(|version| version.is_set());
+    let suites = layers
+        .iter()
+        .map(|tls| &tls.cipher_suites)
+        .find(|suites| !suites.is_empty());
+    needs_tls13(
+        &version.cloned().unwrap_or_default(),
+        suites.map_or(&[], Vec::as_slice),
+    )
 }
 
 fn upstream_config(defaults: &IngressDefaults, own: &IngressService) -> UpstreamConfig {
-    let limit =
-        |own: u32, default: u32| [own, default].into_iter().find(|max| *max > 0).map(i64::from);
-    let check = own.passive_health_check.as_ref().or(defaults.passive_health_check.as_ref());
+    let limit = |own: u32, default: u32| {
+        [own, default]
+            .into_iter()
+            .find(|max| *max > 0)
+            .map(i64::from)
+    };
+    let check = own
+        .passive_health_check
+        .as_ref()
+        .or(defaults.passive_health_check.as_ref());
     UpstreamConfig {
         limits: UpstreamLimits {
             max_connections: limit(own.max_connections, defaults.max_connections),
@@ -148,12 +212,20 @@ fn routes_to(
         service,
         subset: "",
         datacenter: builder.inputs.datacenter,
-        overrides: ChainOverrides { connect_timeout, ..ChainOverrides::default() },
+        overrides: ChainOverrides {
+            connect_timeout,
+            ..ChainOverrides::default()
+        },
     };
     if builder.routing.compile(&request)?.protocol != protocol {
         return Ok(None);
     }
-    Ok(Some(builder.routing.site(&request, SourceKind::Mesh, config)?.routes))
+    Ok(Some(
+        builder
+            .routing
+            .site(&request, SourceKind::Mesh, config)?
+            .routes,
+    ))
 }
 
 /// The memory that [`for_hosts`] adds to these routes.
@@ -161,7 +233,9 @@ fn copies_bytes(builder: &Builder<'_>, routes: &[Route], item: &IngressService) 
     let headers = HeaderRules::new(&item.request_headers, &item.response_headers);
     let splits: usize = routes.iter().map(|route| route.splits.len()).sum();
     let header_bytes = splits * headers.as_ref().map_or(0, size::of_headers);
-    let own = routes.iter().map(|route| size::of_route(route, &builder.routing.targets));
+    let own = routes
+        .iter()
+        .map(|route| size::of_route(route, &builder.routing.targets));
     let further_hosts = item.hosts.len().saturating_sub(1);
     further_hosts * (own.sum::<usize>() + header_bytes)
         + header_bytes
@@ -175,9 +249,16 @@ fn for_hosts(mut routes: Vec<Route>, service: &str, item: &IngressService) -> Ve
         split.headers.extend(headers.clone());
     }
     let default = [format!("{service}.ingress.*")];
-    let hosts = if item.hosts.is_empty() { &default[..] } else { &item.hosts };
+    let hosts = if item.hosts.is_empty() {
+        &default[..]
+    } else {
+        &item.hosts
+    };
     let copies = hosts.iter().flat_map(|host| {
-        routes.iter().map(|route| Route { host: host.to_lowercase(), ..route.clone() })
+        routes.iter().map(|route| Route {
+            host: host.to_lowercase(),
+            ..route.clone()
+        })
     });
     copies.collect()
 }

@@ -52,15 +52,28 @@ pub fn build(registration: &Registration, inputs: PlanInputs<'_>) -> Plan {
 /// Lets the listeners at `0.0.0.0` that other nodes call serve IPv6 too, unless the plan has
 /// another listener for that.
 pub fn open_to_ipv6(plan: &mut Plan) {
-    let addresses = plan.listeners.iter().filter_map(|listener| listener.address.parse().ok());
-    let taken = Vec::from_iter(addresses.filter(SocketAddr::is_ipv6).map(|address| address.port()));
-    for listener in plan.listeners.iter_mut().filter(|listener| listener.role != Role::Upstream) {
+    let addresses = plan
+        .listeners
+        .iter()
+        .filter_map(|listener| listener.address.parse().ok());
+    let taken = Vec::from_iter(
+        addresses
+            .filter(SocketAddr::is_ipv6)
+            .map(|address| address.port()),
+    );
+    for listener in plan
+        .listeners
+        .iter_mut()
+        .filter(|listener| listener.role != Role::Upstream)
+    {
         if let Ok(SocketAddr::V4(address)) = listener.address.parse()
             && address.ip().is_unspecified()
             && !taken.contains(&address.port())
         {
             listener.address = format!("[::]:{}", address.port());
-            plan.envoy.addresses_for_both_families.push(listener.address.clone());
+            plan.envoy
+                .addresses_for_both_families
+                .push(listener.address.clone());
         }
     }
 }

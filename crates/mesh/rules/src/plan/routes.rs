@@ -51,7 +51,11 @@ impl<'a> Routing<'a> {
     /// Counts the memory of a further part. After an error, there is no room for any other.
     pub fn take(&mut self, bytes: usize) -> Result<(), ChainError> {
         self.bytes = self.bytes.saturating_add(bytes);
-        if self.is_full() { Err(ChainError::PlanTooLarge(self.bytes_max)) } else { Ok(()) }
+        if self.is_full() {
+            Err(ChainError::PlanTooLarge(self.bytes_max))
+        } else {
+            Ok(())
+        }
     }
 
     pub fn is_full(&self) -> bool {
@@ -60,7 +64,10 @@ impl<'a> Routing<'a> {
 
     /// Returns the position of the target.
     pub fn add(&mut self, target: Target) -> usize {
-        let same_name = self.positions_by_name.entry(target.source.name.clone()).or_default();
+        let same_name = self
+            .positions_by_name
+            .entry(target.source.name.clone())
+            .or_default();
         let is_equal = |position: &usize| self.targets.get(*position) == Some(&target);
         if let Some(position) = same_name.iter().copied().find(is_equal) {
             return position;
@@ -83,9 +90,18 @@ impl<'a> Routing<'a> {
 
     /// A route for all requests to one target.
     pub fn route_to(&mut self, target: Target) -> Route {
-        let split = Split { weight: 1, targets: vec![self.add(target)], headers: Vec::new() };
-        let route = Route { splits: vec![split], ..Route::default() };
-        self.bytes = self.bytes.saturating_add(size::of_route(&route, &self.targets));
+        let split = Split {
+            weight: 1,
+            targets: vec![self.add(target)],
+            headers: Vec::new(),
+        };
+        let route = Route {
+            splits: vec![split],
+            ..Route::default()
+        };
+        self.bytes = self
+            .bytes
+            .saturating_add(size::of_route(&route, &self.targets));
         route
     }
 
@@ -101,7 +117,10 @@ impl<'a> Routing<'a> {
             _ => self.compile(request)?,
         };
         let shared = Target {
-            source: Source { kind, ..Source::default() },
+            source: Source {
+                kind,
+                ..Source::default()
+            },
             needs_tls13: self.needs_tls13,
             requests_max: requests_max(&config.limits, chain.protocol),
             limits: config.limits.clone(),
@@ -109,7 +128,10 @@ impl<'a> Routing<'a> {
             ..Target::default()
         };
         let known = self.targets.len();
-        let routes = chain.routes.iter().map(|route| self.route(request, &chain, route, &shared));
+        let routes = chain
+            .routes
+            .iter()
+            .map(|route| self.route(request, &chain, route, &shared));
         let routes = routes.collect::<Result<_, _>>();
         Ok(Site {
             service: request.service.to_owned(),
@@ -144,7 +166,11 @@ impl<'a> Routing<'a> {
             let of_splitters = (split.definitions.iter().rev())
                 .filter_map(|step| HeaderRules::new(&step.request_headers, &step.response_headers));
             let headers = of_splitters.chain(of_route.clone()).collect();
-            let split = Split { weight: hundredths(split.percent).into(), targets, headers };
+            let split = Split {
+                weight: hundredths(split.percent).into(),
+                targets,
+                headers,
+            };
             self.take(size::of_split(&split, &self.targets))?;
             splits.push(split);
         }
@@ -168,7 +194,9 @@ pub(super) fn target(found: &ChainTarget, protocol: Protocol, rest: Target) -> T
     let mut balancing = found.resolver.load_balancer.clone().unwrap_or_default();
     if !protocol.is_http() {
         // A connection has no headers, cookies or parameters.
-        balancing.hash_policies.retain(|policy| !policy.field.is_set());
+        balancing
+            .hash_policies
+            .retain(|policy| !policy.field.is_set());
     }
     let source = Source {
         kind: rest.source.kind,
@@ -192,24 +220,40 @@ pub(super) fn target(found: &ChainTarget, protocol: Protocol, rest: Target) -> T
 /// A target whose instances are the services themselves, and not their sidecars.
 pub(super) fn in_catalog() -> Target {
     Target {
-        source: Source { kind: SourceKind::Catalog, ..Source::default() },
+        source: Source {
+            kind: SourceKind::Catalog,
+            ..Source::default()
+        },
         ..Target::default()
     }
 }
 
 /// Without HTTP/2, each request has a connection of its own. 0 for no limit.
 fn requests_max(limits: &UpstreamLimits, protocol: Protocol) -> u64 {
-    let requests = limits.max_concurrent_requests.filter(|_| protocol.is_http());
+    let requests = limits
+        .max_concurrent_requests
+        .filter(|_| protocol.is_http());
     let connections = limits.max_connections.filter(|_| !protocol.is_http2());
-    let given = requests.into_iter().chain(connections).filter(|limit| *limit > 0);
+    let given = requests
+        .into_iter()
+        .chain(connections)
+        .filter(|limit| *limit > 0);
     given.min().unwrap_or_default().unsigned_abs()
 }
 
 /// The codes of gRPC are below 100, so one list has both kinds.
 fn retry_statuses(destination: &RouteDestination) -> Vec<u64> {
-    let listed = destination.retry_on_status_codes.iter().map(|status| u64::from(*status));
-    let conditions = destination.retry_on.iter().filter_map(|condition| condition.known());
-    listed.chain(conditions.filter_map(statuses_of).flatten()).collect()
+    let listed = destination
+        .retry_on_status_codes
+        .iter()
+        .map(|status| u64::from(*status));
+    let conditions = destination
+        .retry_on
+        .iter()
+        .filter_map(|condition| condition.known());
+    listed
+        .chain(conditions.filter_map(statuses_of).flatten())
+        .collect()
 }
 
 fn statuses_of(condition: RetryCondition) -> Option<RangeInclusive<u64>> {

@@ -46,7 +46,10 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     }
     for upstream in &builder.proxy.upstreams.clone().unwrap_or_default() {
         if let Err(why) = add_upstream(builder, upstream) {
-            builder.warn(format!("the upstream {:?} is closed: {why}", upstream.destination_name));
+            builder.warn(format!(
+                "the upstream {:?} is closed: {why}",
+                upstream.destination_name
+            ));
         }
     }
 }
@@ -70,23 +73,47 @@ fn add_inbound(builder: &mut Builder<'_>) {
 
 /// Several paths may share a port.
 fn add_exposed(builder: &mut Builder<'_>, path: &ExposePath) {
-    let given = builder.findings.protocol(&Keyword::parse(&path.protocol), "Expose.Paths.Protocol");
+    let given = builder
+        .findings
+        .protocol(&Keyword::parse(&path.protocol), "Expose.Paths.Protocol");
     // Without HTTP, the port would open every path.
-    let protocol = given.known().filter(|known| known.is_http()).unwrap_or(Protocol::Http);
+    let protocol = given
+        .known()
+        .filter(|known| known.is_http())
+        .unwrap_or(Protocol::Http);
     let route = Route {
-        condition: HttpMatch { path_exact: or(&path.path, "/").to_owned(), ..HttpMatch::default() },
+        condition: HttpMatch {
+            path_exact: or(&path.path, "/").to_owned(),
+            ..HttpMatch::default()
+        },
         ..application_route(builder, path.local_path_port, protocol)
     };
     let address = builder.public_address(path.listener_port);
-    let role = if path.parsed_from_check { Role::ExposedCheck } else { Role::ExposedPath };
+    let role = if path.parsed_from_check {
+        Role::ExposedCheck
+    } else {
+        Role::ExposedPath
+    };
     let listeners = &mut builder.plan.listeners;
-    let known = listeners.iter_mut().find(|known| known.address == address && known.role == role);
+    let known = listeners
+        .iter_mut()
+        .find(|known| known.address == address && known.role == role);
     match known.and_then(|listener| listener.sites.first_mut()) {
         Some(site) => site.routes.push(route),
         None => {
             let service = builder.registration.service.clone();
-            let site = Site { service, protocol, routes: vec![route], ..Site::default() };
-            listeners.push(Listener { address, role, sites: vec![site], ..Listener::default() });
+            let site = Site {
+                service,
+                protocol,
+                routes: vec![route],
+                ..Site::default()
+            };
+            listeners.push(Listener {
+                address,
+                role,
+                sites: vec![site],
+                ..Listener::default()
+            });
         }
     }
 }
@@ -94,7 +121,11 @@ fn add_exposed(builder: &mut Builder<'_>, path: &ExposePath) {
 fn application_route(builder: &mut Builder<'_>, port: i64, protocol: Protocol) -> Route {
     let name = host_and_port(or(&builder.proxy.local_service_address, LOOPBACK), port);
     builder.routing.route_to(Target {
-        source: Source { kind: SourceKind::Address, name, ..Source::default() },
+        source: Source {
+            kind: SourceKind::Address,
+            name,
+            ..Source::default()
+        },
         is_http2: protocol.is_http2(),
         connect_timeout: millis(builder.config.local_connect_timeout_ms),
         response_timeout: millis(builder.config.local_request_timeout_ms),
@@ -122,7 +153,9 @@ fn add_upstream(builder: &mut Builder<'_>, upstream: &Upstream) -> Result<(), Cl
     let findings = &mut builder.findings;
     let config = UpstreamConfig::read(&upstream.config.clone().unwrap_or_default(), findings);
     if needs_mesh_gateway(&config.mesh_gateway.mode) {
-        findings.without_effect.push("Upstreams.Config.mesh_gateway".to_owned());
+        findings
+            .without_effect
+            .push("Upstreams.Config.mesh_gateway".to_owned());
     }
     let request = ChainRequest {
         service: &upstream.destination_name,
@@ -134,7 +167,11 @@ fn add_upstream(builder: &mut Builder<'_>, upstream: &Upstream) -> Result<(), Cl
             ..ChainOverrides::default()
         },
     };
-    let kind = if is_query(upstream) { SourceKind::PreparedQuery } else { SourceKind::Mesh };
+    let kind = if is_query(upstream) {
+        SourceKind::PreparedQuery
+    } else {
+        SourceKind::Mesh
+    };
     builder.plan.listeners.push(Listener {
         address: host_and_port(
             or(&upstream.local_bind_address, LOOPBACK),

@@ -18,11 +18,20 @@ use crate::{gateway, or, warnings};
 pub(super) fn add_listener(builder: &mut Builder<'_>) {
     let inputs = builder.inputs;
     let name = &builder.registration.service;
-    let entry = inputs.entries.find::<TerminatingGateway>(name).unwrap_or_else(|| {
-        builder.warn(format!("there is no {} entry named {name:?} yet", kind::TERMINATING));
-        TerminatingGateway::default()
-    });
-    builder.plan.warnings.extend(warnings::of_missing_sni(&entry.services));
+    let entry = inputs
+        .entries
+        .find::<TerminatingGateway>(name)
+        .unwrap_or_else(|| {
+            builder.warn(format!(
+                "there is no {} entry named {name:?} yet",
+                kind::TERMINATING
+            ));
+            TerminatingGateway::default()
+        });
+    builder
+        .plan
+        .warnings
+        .extend(warnings::of_missing_sni(&entry.services));
     let forbidden = inputs.forbidden.iter().map(String::as_str).collect_set();
     let mut sites = Vec::new();
     for (service, item) in gateway::expand(&entry.services, inputs.wildcard) {
@@ -62,7 +71,10 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> V
     };
     let site = |subset: &str| {
         builder.take_site(&intentions).ok()?;
-        let with_subset = |name: &str| ChainTarget { subset: name.to_owned(), ..whole.clone() };
+        let with_subset = |name: &str| ChainTarget {
+            subset: name.to_owned(),
+            ..whole.clone()
+        };
         let instances = with_subset(or(subset, &resolver.default_subset));
         let route = builder.routing.route_to(Target {
             server_name: item.sni.clone(),
@@ -79,5 +91,8 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> V
             routes: vec![route],
         })
     };
-    [""].into_iter().chain(resolver.subsets.keys().map(String::as_str)).map_while(site).collect()
+    [""].into_iter()
+        .chain(resolver.subsets.keys().map(String::as_str))
+        .map_while(site)
+        .collect()
 }

@@ -30,11 +30,15 @@ impl Way {
     pub fn find(plan: &Plan, service: &str) -> Option<Way> {
         let routes = live_routes(plan);
         let ends_there = |target: &&Target| target.source.name.eq_ignore_ascii_case(service);
-        let asked = routes.iter().find(|live| live.route.service.eq_ignore_ascii_case(service));
+        let asked = routes
+            .iter()
+            .find(|live| live.route.service.eq_ignore_ascii_case(service));
         let first = asked.or_else(|| {
-            routes
-                .iter()
-                .find(|live| live.choices(plan).flatten().any(|target| ends_there(&target)))
+            routes.iter().find(|live| {
+                live.choices(plan)
+                    .flatten()
+                    .any(|target| ends_there(&target))
+            })
         })?;
         let of_client = routes.iter().filter(|live| {
             live.listener.address == first.listener.address
@@ -42,8 +46,14 @@ impl Way {
         });
         let all = of_client.flat_map(|live| live.choices(plan));
         let mut choices: Vec<Vec<Target>> = match asked {
-            Some(_) => all.map(|failover| failover.into_iter().cloned().collect()).collect(),
-            None => all.flatten().filter(ends_there).map(|target| vec![target.clone()]).collect(),
+            Some(_) => all
+                .map(|failover| failover.into_iter().cloned().collect())
+                .collect(),
+            None => all
+                .flatten()
+                .filter(ends_there)
+                .map(|target| vec![target.clone()])
+                .collect(),
         };
         let names = |failover: &Vec<Target>| {
             Vec::from_iter(failover.iter().map(|target| target.server_name.clone()))
@@ -99,7 +109,11 @@ fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
             let mut served_hosts = BTreeSet::<&str>::new();
             for route in &site.routes {
                 if !served_hosts.contains(route.host.as_str()) {
-                    live.push(LiveRoute { listener, site, route });
+                    live.push(LiveRoute {
+                        listener,
+                        site,
+                        route,
+                    });
                 }
                 if takes_all(&route.condition.condition()) {
                     served_hosts.insert(route.host.as_str());
@@ -110,7 +124,14 @@ fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
     live
 }
 
-fn takes_all(RequestCondition { path, methods, headers, parameters }: &RequestCondition) -> bool {
+fn takes_all(
+    RequestCondition {
+        path,
+        methods,
+        headers,
+        parameters,
+    }: &RequestCondition,
+) -> bool {
     let is_any_path =
         path.test == TextTest::Present || path.test == TextTest::Prefix("/".to_owned());
     is_any_path && methods.is_empty() && headers.is_empty() && parameters.is_empty()

@@ -20,7 +20,10 @@ pub struct Request<'a> {
 
 impl Request<'_> {
     pub fn parameter(&self, name: &str) -> Option<&str> {
-        let mut all = self.query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let mut all = self
+            .query
+            .split('&')
+            .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         all.find(|(key, _)| *key == name).map(|(_, value)| value)
     }
 }
@@ -101,26 +104,41 @@ impl RequestMatch {
                 .parameters
                 .iter()
                 .all(|(name, test)| test.matches(request.parameter(name), budget));
-        if budget.is_exceeded() { denies } else { matches }
+        if budget.is_exceeded() {
+            denies
+        } else {
+            matches
+        }
     }
 
     /// The length of the part of a path that `PrefixRewrite` replaces.
     pub fn prefix_bytes(&self) -> usize {
-        if let Test::Exact(text) | Test::Prefix(text) = &self.path.test { text.len() } else { 0 }
+        if let Test::Exact(text) | Test::Prefix(text) = &self.path.test {
+            text.len()
+        } else {
+            0
+        }
     }
 }
 
 /// About as much memory as the regular expressions of a plan's routes take in the built-in proxy.
 pub fn route_regex_bytes(plan: &Plan) -> usize {
     let sites = plan.listeners.iter().flat_map(|listener| &listener.sites);
-    sites.flat_map(|site| &site.routes).map(|route| regex_bytes(&route.condition.condition())).sum()
+    sites
+        .flat_map(|site| &site.routes)
+        .map(|route| regex_bytes(&route.condition.condition()))
+        .sum()
 }
 
 /// The same for its intentions.
 pub fn intention_regex_bytes(plan: &Plan) -> usize {
     let sites = plan.listeners.iter().flat_map(|listener| &listener.sites);
-    let permissions = sites.flat_map(|site| &site.intentions).flat_map(|rule| &rule.permissions);
-    permissions.map(|permission| regex_bytes(&permission.condition())).sum()
+    let permissions = sites
+        .flat_map(|site| &site.intentions)
+        .flat_map(|rule| &rule.permissions);
+    permissions
+        .map(|permission| regex_bytes(&permission.condition()))
+        .sum()
 }
 
 fn regex_bytes(condition: &RequestCondition) -> usize {
@@ -128,18 +146,30 @@ fn regex_bytes(condition: &RequestCondition) -> usize {
 }
 
 fn regexes(condition: &RequestCondition) -> impl Iterator<Item = &str> {
-    let named = condition.headers.iter().chain(&condition.parameters).map(|named| &named.value);
-    [&condition.path].into_iter().chain(named).filter_map(|text| match &text.test {
-        TextTest::Regex(regex) => Some(regex.as_str()),
-        _ => None,
-    })
+    let named = condition
+        .headers
+        .iter()
+        .chain(&condition.parameters)
+        .map(|named| &named.value);
+    [&condition.path]
+        .into_iter()
+        .chain(named)
+        .filter_map(|text| match &text.test {
+            TextTest::Regex(regex) => Some(regex.as_str()),
+            _ => None,
+        })
 }
 
 impl TextMatch {
     fn new(condition: &TextCondition) -> Result<TextMatch, FilterError> {
         let ignores_case = condition.ignores_case && !matches!(condition.test, TextTest::Regex(_));
-        let folded =
-            |text: &str| if ignores_case { text.to_ascii_lowercase() } else { text.to_owned() };
+        let folded = |text: &str| {
+            if ignores_case {
+                text.to_ascii_lowercase()
+            } else {
+                text.to_owned()
+            }
+        };
         let test = match &condition.test {
             TextTest::Present => Test::Present,
             TextTest::Exact(whole) => Test::Exact(folded(whole)),
@@ -148,14 +178,22 @@ impl TextMatch {
             TextTest::Contains(part) => Test::Contains(folded(part)),
             TextTest::Regex(regex) => Test::Regex(Pattern::whole(regex)?),
         };
-        Ok(TextMatch { test, ignores_case, is_inverted: condition.is_inverted })
+        Ok(TextMatch {
+            test,
+            ignores_case,
+            is_inverted: condition.is_inverted,
+        })
     }
 
     fn matches(&self, text: Option<&str>, budget: &Budget) -> bool {
         let Some(text) = text else {
             return self.is_inverted && matches!(self.test, Test::Present);
         };
-        let text = if self.ignores_case { &text.to_ascii_lowercase() } else { text };
+        let text = if self.ignores_case {
+            &text.to_ascii_lowercase()
+        } else {
+            text
+        };
         self.is_inverted
             != match &self.test {
                 Test::Present => true,

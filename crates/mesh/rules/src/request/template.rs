@@ -88,9 +88,16 @@ fn part(inner: &str) -> Part {
 }
 
 fn variable(inner: &str) -> Option<Variable> {
-    let argument = |name: &str| inner.strip_prefix(name)?.strip_prefix('(')?.strip_suffix(')');
+    let argument = |name: &str| {
+        inner
+            .strip_prefix(name)?
+            .strip_prefix('(')?
+            .strip_suffix(')')
+    };
     if let Some(names) = argument("REQ") {
-        return Some(Variable::Header(names.split('?').map(str::to_lowercase).collect()));
+        return Some(Variable::Header(
+            names.split('?').map(str::to_lowercase).collect(),
+        ));
     }
     if let Some(format) = argument("START_TIME") {
         let is_known = !format.replace("%s", "").replace("%3f", "").contains('%');
@@ -101,8 +108,9 @@ fn variable(inner: &str) -> Option<Variable> {
         ("DOWNSTREAM_DIRECT_REMOTE_", Endpoint::Client),
         ("DOWNSTREAM_LOCAL_", Endpoint::Proxy),
     ];
-    let address =
-        endpoints.into_iter().find_map(|(start, end)| Some((end, inner.strip_prefix(start)?)));
+    let address = endpoints
+        .into_iter()
+        .find_map(|(start, end)| Some((end, inner.strip_prefix(start)?)));
     Some(match (inner, address) {
         ("PROTOCOL", _) => Variable::Protocol,
         ("HOSTNAME", _) => Variable::HostName,

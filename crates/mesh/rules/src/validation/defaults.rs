@@ -12,15 +12,24 @@ pub(super) fn service_defaults(entry: &ServiceDefaults) -> Result<(), InvalidEnt
         "service-defaults name must be the name of a service, and not a wildcard"
     );
     let upstreams = entry.upstream_config.clone().unwrap_or_default();
-    let protocols = (upstreams.overrides.iter().map(|upstream| &upstream.protocol))
-        .chain([&entry.protocol])
-        .chain(upstreams.defaults.iter().map(|upstream| &upstream.protocol));
+    let protocols = (upstreams
+        .overrides
+        .iter()
+        .map(|upstream| &upstream.protocol))
+    .chain([&entry.protocol])
+    .chain(upstreams.defaults.iter().map(|upstream| &upstream.protocol));
     let mut errors = Vec::from_iter(protocols.filter_map(|name| Some(protocol(name).err()?.0)));
-    if upstreams.overrides.iter().any(|upstream| ["", WILDCARD].contains(&&*upstream.name)) {
+    if upstreams
+        .overrides
+        .iter()
+        .any(|upstream| ["", WILDCARD].contains(&&*upstream.name))
+    {
         errors.push("each of UpstreamConfig.Overrides needs the Name of one service".to_owned());
     }
     if let Keyword::Unknown(balance) = &entry.balance_inbound {
-        errors.push(format!("invalid value for balance_inbound_connections: {balance}"));
+        errors.push(format!(
+            "invalid value for balance_inbound_connections: {balance}"
+        ));
     }
     if let Some(destination) = &entry.destination
         && destination.is_set()
@@ -32,14 +41,26 @@ pub(super) fn service_defaults(entry: &ServiceDefaults) -> Result<(), InvalidEnt
 }
 
 fn protocol(name: &Keyword<Protocol>) -> Result<(), InvalidEntry> {
-    require!(!name.to_lowercase().is_unknown(), "invalid value for protocol: {name}");
+    require!(
+        !name.to_lowercase().is_unknown(),
+        "invalid value for protocol: {name}"
+    );
     Ok(())
 }
 
 pub(super) fn proxy_defaults(entry: &ProxyDefaults) -> Result<(), InvalidEntry> {
-    let ProxyDefaults { name, access_logs, .. } = entry;
-    require!(name == kind::GLOBAL, "invalid name ({name:?}), only \"global\" is supported");
-    require!(!access_logs.sink.is_unknown(), "invalid access log type: {}", access_logs.sink);
+    let ProxyDefaults {
+        name, access_logs, ..
+    } = entry;
+    require!(
+        name == kind::GLOBAL,
+        "invalid name ({name:?}), only \"global\" is supported"
+    );
+    require!(
+        !access_logs.sink.is_unknown(),
+        "invalid access log type: {}",
+        access_logs.sink
+    );
     require!(
         (access_logs.sink == LogSinkType::File) == access_logs.path.is_set(),
         "AccessLogs needs a Path if its Type is \"file\", and only then"
@@ -56,7 +77,10 @@ pub(super) fn mesh(entry: &Mesh) -> Result<(), InvalidEntry> {
     }
     let normalization = entry.http.clone().unwrap_or_default().normalization();
     one_of("HeadersWithUnderscoresAction", &normalization.underscores)?;
-    one_of("PathWithEscapedSlashesAction", &normalization.escaped_slashes)
+    one_of(
+        "PathWithEscapedSlashesAction",
+        &normalization.escaped_slashes,
+    )
 }
 
 fn one_of<T: Word>(name: &str, given: &Keyword<T>) -> Result<(), InvalidEntry> {

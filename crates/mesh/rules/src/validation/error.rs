@@ -12,7 +12,11 @@ pub struct InvalidEntry(pub(crate) String);
 impl InvalidEntry {
     /// Fails with a list of these errors, if there are any.
     pub(crate) fn unless_empty(errors: &[String]) -> Result<(), InvalidEntry> {
-        if errors.is_empty() { Ok(()) } else { Err(InvalidEntry(error_list(errors))) }
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(InvalidEntry(error_list(errors)))
+        }
     }
 
     /// Says which part of the entry is meant.

@@ -16,7 +16,13 @@ use super::http::header_edits;
 pub(super) fn ingress(entry: &IngressGateway) -> Result<(), InvalidEntry> {
     tls_versions(&entry.tls.min_version, &entry.tls.max_version)?;
     let mut ports = SortedSet::new();
-    for IngressListener { port, protocol, tls, services } in entry.listeners.iter() {
+    for IngressListener {
+        port,
+        protocol,
+        tls,
+        services,
+    } in entry.listeners.iter()
+    {
         require!(ports.insert(port), "port {port} declared on two listeners");
         require!(is_port(*port), "Invalid Port number {port}");
         let Some(protocol) = protocol.known() else {
@@ -25,7 +31,10 @@ pub(super) fn ingress(entry: &IngressGateway) -> Result<(), InvalidEntry> {
                  unsupported protocol"
             )));
         };
-        require!(!services.is_empty(), "No service declared for listener with port {port}");
+        require!(
+            !services.is_empty(),
+            "No service declared for listener with port {port}"
+        );
         if let Some(tls) = tls {
             tls_versions(&tls.min_version, &tls.max_version)?;
         }
@@ -42,7 +51,14 @@ fn ingress_services(services: &[IngressService], is_http: bool) -> Result<(), In
          'http2'"
     );
     let mut seen = BTreeSet::new();
-    for IngressService { name, hosts, request_headers, response_headers, .. } in services {
+    for IngressService {
+        name,
+        hosts,
+        request_headers,
+        response_headers,
+        ..
+    } in services
+    {
         require!(!name.is_empty(), "Service name cannot be blank");
         let is_wildcard = name == WILDCARD;
         let changes_headers = request_headers.is_set() || response_headers.is_set();
@@ -50,10 +66,16 @@ fn ingress_services(services: &[IngressService], is_http: bool) -> Result<(), In
             is_http || !is_wildcard && hosts.is_empty() && !changes_headers,
             "a wildcard, Hosts and headers need an HTTP protocol"
         );
-        require!(!is_wildcard || hosts.is_empty(), "a wildcard service cannot have Hosts");
+        require!(
+            !is_wildcard || hosts.is_empty(),
+            "a wildcard service cannot have Hosts"
+        );
         for host in hosts.iter() {
             require!(is_host_pattern(host), "Host {host:?} is not a host name");
-            require!(seen.insert(host.to_lowercase()), "Host {host:?} is listed more than once");
+            require!(
+                seen.insert(host.to_lowercase()),
+                "Host {host:?} is listed more than once"
+            );
         }
         header_edits(request_headers)?;
         header_edits(response_headers)?;
@@ -69,7 +91,14 @@ fn is_host_pattern(host: &str) -> bool {
 
 pub(super) fn terminating(entry: &TerminatingGateway) -> Result<(), InvalidEntry> {
     let mut seen = BTreeSet::new();
-    for LinkedService { name, ca_file, cert_file, key_file, .. } in entry.services.iter() {
+    for LinkedService {
+        name,
+        ca_file,
+        cert_file,
+        key_file,
+        ..
+    } in entry.services.iter()
+    {
         require!(!name.is_empty(), "Service name cannot be blank");
         require!(
             seen.insert(name.as_str()),

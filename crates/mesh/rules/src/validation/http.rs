@@ -11,31 +11,53 @@ use super::error::{InvalidEntry, require};
 use crate::OVER_LIMIT;
 use crate::request::RequestMatch;
 
-const METHODS: [&str; 9] =
-    ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"];
+const METHODS: [&str; 9] = [
+    "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE",
+];
 /// A change of these could make two requests out of one.
-const FRAMING_HEADERS: [&str; 4] = ["content-length", "transfer-encoding", "connection", "upgrade"];
+const FRAMING_HEADERS: [&str; 4] = [
+    "content-length",
+    "transfer-encoding",
+    "connection",
+    "upgrade",
+];
 
 const HEADER_TESTS: &str = "Present, Exact, Prefix, Suffix, or Regex";
 const PARAMETER_TESTS: &str = "Present, Exact, or Regex";
 
 pub(super) fn route_match(http: &HttpMatch, place: String) -> Result<(), InvalidEntry> {
-    let place = Place { field_prefix: format!("{place} "), whole: place };
+    let place = Place {
+        field_prefix: format!("{place} "),
+        whole: place,
+    };
     place.paths(&http.path_exact, &http.path_prefix, &http.path_regex)?;
     for (at, header) in http.headers.iter().enumerate() {
-        let tests: [&dyn Field; 5] =
-            [&header.present, &header.exact, &header.prefix, &header.suffix, &header.regex];
+        let tests: [&dyn Field; 5] = [
+            &header.present,
+            &header.exact,
+            &header.prefix,
+            &header.suffix,
+            &header.regex,
+        ];
         place.named(&format!("Header[{at}]"), &header.name, &tests, HEADER_TESTS)?;
     }
     for (at, parameter) in http.parameters.iter().enumerate() {
         let tests: [&dyn Field; 3] = [&parameter.present, &parameter.exact, &parameter.regex];
-        place.named(&format!("QueryParam[{at}]"), &parameter.name, &tests, PARAMETER_TESTS)?;
+        place.named(
+            &format!("QueryParam[{at}]"),
+            &parameter.name,
+            &tests,
+            PARAMETER_TESTS,
+        )?;
     }
     place.methods_and_patterns(&http.condition())
 }
 
 pub(super) fn permission(http: &HttpPermission, place: String) -> Result<(), InvalidEntry> {
-    let place = Place { field_prefix: format!("{place}."), whole: place };
+    let place = Place {
+        field_prefix: format!("{place}."),
+        whole: place,
+    };
     place.paths(&http.path_exact, &http.path_prefix, &http.path_regex)?;
     for (at, header) in http.headers.iter().enumerate() {
         let tests: [&dyn Field; 6] = [
@@ -59,7 +81,10 @@ struct Place {
 
 impl Place {
     fn paths(&self, exact: &str, prefix: &str, regex: &str) -> Result<(), InvalidEntry> {
-        let Place { whole, field_prefix } = self;
+        let Place {
+            whole,
+            field_prefix,
+        } = self;
         for (name, path) in [("PathExact", exact), ("PathPrefix", prefix)] {
             require!(
                 path.is_empty() || path.starts_with('/'),
@@ -67,7 +92,11 @@ impl Place {
             );
         }
         require!(
-            [exact, prefix, regex].iter().filter(|path| !path.is_empty()).count() <= 1,
+            [exact, prefix, regex]
+                .iter()
+                .filter(|path| !path.is_empty())
+                .count()
+                <= 1,
             "{whole} should only contain at most one of PathExact, PathPrefix, or PathRegex"
         );
         Ok(())
@@ -82,7 +111,10 @@ impl Place {
         test_names: &str,
     ) -> Result<(), InvalidEntry> {
         let prefix = &self.field_prefix;
-        require!(!name.is_empty(), "{prefix}{item} missing required Name field");
+        require!(
+            !name.is_empty(),
+            "{prefix}{item} missing required Name field"
+        );
         require!(
             tests.iter().filter(|test| test.is_set()).count() == 1,
             "{prefix}{item} should only contain one of {test_names}"
@@ -91,7 +123,10 @@ impl Place {
     }
 
     fn methods_and_patterns(&self, condition: &RequestCondition) -> Result<(), InvalidEntry> {
-        let Place { whole, field_prefix } = self;
+        let Place {
+            whole,
+            field_prefix,
+        } = self;
         let mut seen = BTreeSet::new();
         for method in &condition.methods {
             require!(
@@ -104,9 +139,9 @@ impl Place {
             );
         }
         RequestMatch::check(condition).map_err(|why| match why {
-            FilterError::Limit { what, limit } => {
-                InvalidEntry(format!("{whole} has more than {limit} {what}, {OVER_LIMIT}"))
-            }
+            FilterError::Limit { what, limit } => InvalidEntry(format!(
+                "{whole} has more than {limit} {what}, {OVER_LIMIT}"
+            )),
             why => InvalidEntry(format!("{whole}: {why}")),
         })
     }

@@ -36,17 +36,33 @@ fn whole_name(name: &str) -> Result<(), InvalidEntry> {
 
 fn validate_source(source: &IntentionSource, destination: &str) -> Result<(), InvalidEntry> {
     whole_name(&source.name)?;
-    require!(source.source_type == SourceType::Consul, "Type must be set to 'consul'");
-    require!(source.sameness_group.is_empty(), "SamenessGroup: {NO_SAMENESS}");
+    require!(
+        source.source_type == SourceType::Consul,
+        "Type must be set to 'consul'"
+    );
+    require!(
+        source.sameness_group.is_empty(),
+        "SamenessGroup: {NO_SAMENESS}"
+    );
     if source.permissions.is_empty() {
         return action(&source.action);
     }
-    require!(!source.action.is_set(), "Action must be omitted if Permissions are specified");
-    require!(destination != WILDCARD, "Permissions need a destination that is not a wildcard");
+    require!(
+        !source.action.is_set(),
+        "Action must be omitted if Permissions are specified"
+    );
+    require!(
+        destination != WILDCARD,
+        "Permissions need a destination that is not a wildcard"
+    );
     for (at, permission) in source.permissions.iter().enumerate() {
         let place = format!("Permissions[{at}].");
         action(&permission.action).map_err(|why| why.after(&place))?;
-        match permission.http.as_ref().filter(|condition| condition.is_set()) {
+        match permission
+            .http
+            .as_ref()
+            .filter(|condition| condition.is_set())
+        {
             Some(condition) => http::permission(condition, format!("{place}HTTP"))?,
             None => {
                 return Err(InvalidEntry(format!(
@@ -59,6 +75,9 @@ fn validate_source(source: &IntentionSource, destination: &str) -> Result<(), In
 }
 
 fn action(action: &Keyword<Action>) -> Result<(), InvalidEntry> {
-    require!(action.known().is_some(), "Action must be set to 'allow' or 'deny'");
+    require!(
+        action.known().is_some(),
+        "Action must be set to 'allow' or 'deny'"
+    );
     Ok(())
 }

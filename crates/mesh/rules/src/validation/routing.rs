@@ -15,15 +15,24 @@ use crate::chain::hundredths;
 use crate::or;
 
 pub(super) fn resolver(entry: &ServiceResolver) -> Result<(), InvalidEntry> {
-    let ServiceResolver { subsets, default_subset, .. } = entry;
-    subsets.iter().try_for_each(|(name, definition)| subset(name, definition))?;
+    let ServiceResolver {
+        subsets,
+        default_subset,
+        ..
+    } = entry;
+    subsets
+        .iter()
+        .try_for_each(|(name, definition)| subset(name, definition))?;
     require!(
         default_subset.is_empty() || subsets.contains_key(default_subset),
         "DefaultSubset {default_subset:?} is not a valid subset"
     );
     if let Some(redirect) = &entry.redirect {
         require!(redirect.is_set(), "Redirect is empty");
-        require!(!entry.failover.is_set(), "Redirect and Failover cannot both be set");
+        require!(
+            !entry.failover.is_set(),
+            "Redirect and Failover cannot both be set"
+        );
         require!(redirect.sameness_group.is_empty(), "{NO_SAMENESS}");
     }
     for (name, definition) in &entry.failover {
@@ -33,8 +42,10 @@ pub(super) fn resolver(entry: &ServiceResolver) -> Result<(), InvalidEntry> {
         );
         failover(name, definition)?;
     }
-    let times =
-        [("ConnectTimeout", entry.connect_timeout), ("RequestTimeout", entry.request_timeout)];
+    let times = [
+        ("ConnectTimeout", entry.connect_timeout),
+        ("RequestTimeout", entry.request_timeout),
+    ];
     for (name, time) in times {
         require!(time.0 >= 0, "Bad {name} '{time}', must be >= 0");
     }
@@ -42,7 +53,9 @@ pub(super) fn resolver(entry: &ServiceResolver) -> Result<(), InvalidEntry> {
 }
 
 fn subset(name: &str, definition: &Subset) -> Result<(), InvalidEntry> {
-    let is_label = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    let is_label = name
+        .bytes()
+        .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
     require!(
         is_label && (1..=63).contains(&name.len()) && name.trim_matches('-') == name,
         "Subset {name:?} is invalid: must be 63 characters or fewer, begin or end with lower case \
@@ -106,7 +119,10 @@ pub(super) fn splitter(entry: &ServiceSplitter) -> Result<(), InvalidEntry> {
             split.subset
         );
         let weight = split.weight.as_f64();
-        require!(weight.is_sign_positive(), "the weight of a split cannot be negative");
+        require!(
+            weight.is_sign_positive(),
+            "the weight of a split cannot be negative"
+        );
         sum = sum.saturating_add(hundredths(weight));
         header_edits(&split.request_headers)?;
         header_edits(&split.response_headers)?;
@@ -123,7 +139,9 @@ pub(super) fn router(entry: &ServiceRouter) -> Result<(), InvalidEntry> {
     for (at, route) in entry.routes.iter().enumerate() {
         let http = route.http_match();
         route_match(&http, format!("Route[{at}]"))?;
-        let Some(to) = &route.destination else { continue };
+        let Some(to) = &route.destination else {
+            continue;
+        };
         require!(
             to.prefix_rewrite.is_empty() || http.path_exact.is_set() || http.path_prefix.is_set(),
             "Route[{at}] PrefixRewrite needs PathExact or PathPrefix"

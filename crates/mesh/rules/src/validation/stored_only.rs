@@ -24,7 +24,10 @@ pub(super) fn validate(entry: &Entry) -> Result<(), InvalidEntry> {
         }
         Entry::HttpRoute(entry) => http_route(entry)?,
         Entry::TcpRoute(entry) => {
-            require!(entry.services.len() <= 1, "tcp-route currently only supports one service");
+            require!(
+                entry.services.len() <= 1,
+                "tcp-route currently only supports one service"
+            );
         }
         Entry::JwtProvider(entry) => require!(entry.key_set.is_set(), "JSONWebKeySet is required"),
         Entry::InlineCertificate(entry) => {
@@ -43,10 +46,19 @@ pub(super) fn validate(entry: &Entry) -> Result<(), InvalidEntry> {
 }
 
 fn exports(entry: &ExportedServices) -> Result<(), InvalidEntry> {
-    require!(entry.name == "default", "exported-services Name must be \"default\"");
+    require!(
+        entry.name == "default",
+        "exported-services Name must be \"default\""
+    );
     for (at, service) in entry.services.iter().enumerate() {
-        require!(!service.name.is_empty(), "Services[{at}]: service name cannot be empty");
-        require!(!service.consumers.is_empty(), "Services[{at}]: must have at least one consumer");
+        require!(
+            !service.name.is_empty(),
+            "Services[{at}]: service name cannot be empty"
+        );
+        require!(
+            !service.consumers.is_empty(),
+            "Services[{at}]: must have at least one consumer"
+        );
     }
     Ok(())
 }

@@ -14,7 +14,11 @@ use tribune_mesh_rules::chain::{
 use crate::entries::{intentions, with_http, write};
 
 fn request(service: &str) -> ChainRequest<'_> {
-    ChainRequest { service, datacenter: "dc1", ..ChainRequest::default() }
+    ChainRequest {
+        service,
+        datacenter: "dc1",
+        ..ChainRequest::default()
+    }
 }
 
 fn splitter(name: &str, other: &str) -> Value {
@@ -37,14 +41,21 @@ fn a_caller_with_tcp_passes_the_splitter_by() {
     let mut request = request("a");
     request.overrides.protocol = Protocol::Tcp.into();
     let chain = compile(&with_http(&[splitter("a", "b")]), &request).unwrap();
-    assert_eq!(Vec::from_iter(chain.targets.keys()), ["a.default.default.dc1"]);
+    assert_eq!(
+        Vec::from_iter(chain.targets.keys()),
+        ["a.default.default.dc1"]
+    );
 }
 
 #[test]
 fn all_services_of_a_chain_have_one_protocol() {
     let defaults = json!({ "Kind": "service-defaults", "Name": "b", "Protocol": "grpc" });
     let refusal = write(&mut with_http(&[splitter("a", "b")]), &defaults).unwrap_err();
-    assert!(refusal.to_string().ends_with(r#"service "b" has "grpc" which is not "http""#));
+    assert!(
+        refusal
+            .to_string()
+            .ends_with(r#"service "b" has "grpc" which is not "http""#)
+    );
 }
 
 #[test]
@@ -71,9 +82,17 @@ fn a_chain_that_multiplies_its_headers_is_refused_unless_it_was_too_large_alread
     let refusal = write(&mut entries, &router(300)).unwrap_err();
     assert_eq!(refusal, ChainError::TooLarge("a".into()).into());
 
-    entries.put(tribune_mesh_model::entry::Entry::decode(&router(300)).unwrap().to_row());
+    entries.put(
+        tribune_mesh_model::entry::Entry::decode(&router(300))
+            .unwrap()
+            .to_row(),
+    );
     write(&mut entries, &router(200)).unwrap();
-    write(&mut entries, &intentions("a", json!([{ "Name": "b", "Action": "deny" }]))).unwrap();
+    write(
+        &mut entries,
+        &intentions("a", json!([{ "Name": "b", "Action": "deny" }])),
+    )
+    .unwrap();
     write(&mut entries, &router(100)).unwrap();
     compile(&entries, &request("a")).unwrap();
 }
@@ -98,14 +117,26 @@ struct Service {
 fn service() -> impl Strategy<Value = Service> {
     let place = || (0..NAMES.len(), proptest::bool::weighted(0.3));
     let splits = option::weighted(0.4, [place(), place()]);
-    (vec(place(), 0..3), splits, option::weighted(0.2, place()), vec(place(), 0..3), any::<bool>())
-        .prop_map(|(routes, splits, redirect, failover, prefers_subset)| Service {
-            routes,
-            splits,
-            failover: if redirect.is_some() { Vec::new() } else { failover },
-            redirect,
-            prefers_subset,
-        })
+    (
+        vec(place(), 0..3),
+        splits,
+        option::weighted(0.2, place()),
+        vec(place(), 0..3),
+        any::<bool>(),
+    )
+        .prop_map(
+            |(routes, splits, redirect, failover, prefers_subset)| Service {
+                routes,
+                splits,
+                failover: if redirect.is_some() {
+                    Vec::new()
+                } else {
+                    failover
+                },
+                redirect,
+                prefers_subset,
+            },
+        )
 }
 
 fn entries_of(name: &str, service: &Service) -> Vec<Value> {
@@ -159,7 +190,10 @@ impl Walk<'_> {
     }
 
     fn send(&self, place: Place, percent: f64, seen: &[usize], shares: &mut Shares) -> Option<()> {
-        match self.0[place.0].splits.filter(|_| !place.1 && seen.last() != Some(&place.0)) {
+        match self.0[place.0]
+            .splits
+            .filter(|_| !place.1 && seen.last() != Some(&place.0))
+        {
             Some(_) if seen.contains(&place.0) => None,
             Some([first, second]) => {
                 let seen = &[seen, &[place.0]].concat();
@@ -183,19 +217,31 @@ impl Walk<'_> {
             let mut shares = Shares::new();
             self.send(*place, 100.0, &[], &mut shares).map(|()| shares)
         };
-        self.0[0].routes.iter().chain(&[(0, false)]).map(shares).collect()
+        self.0[0]
+            .routes
+            .iter()
+            .chain(&[(0, false)])
+            .map(shares)
+            .collect()
     }
 }
 
 fn compiled_routes(chain: &Chain) -> Vec<Shares> {
     let place = |target: &ChainTarget| {
-        (NAMES.iter().position(|name| *name == target.service).unwrap(), target.subset == "v")
+        (
+            NAMES
+                .iter()
+                .position(|name| *name == target.service)
+                .unwrap(),
+            target.subset == "v",
+        )
     };
     let shares = |route: &ChainRoute| {
         let mut shares = Shares::new();
         for split in &route.splits {
-            *shares.entry(chain.targets_of(split).map(place).collect()).or_default() +=
-                split.percent;
+            *shares
+                .entry(chain.targets_of(split).map(place).collect())
+                .or_default() += split.percent;
         }
         shares
     };

@@ -6,7 +6,10 @@ use tribune_mesh_rules::write::{EntryWrite, WriteError, plan};
 use tribune_state::{Rights, Secret};
 
 pub fn write(entries: &mut EntryTables, sent: &Value) -> Result<(), WriteError> {
-    let write = EntryWrite::Put { json: Secret::new(sent.to_string()), cas: None };
+    let write = EntryWrite::Put {
+        json: Secret::new(sent.to_string()),
+        cas: None,
+    };
     for row in plan(entries, &Rights::All, "dc1", &write)?.unwrap().put {
         entries.put(row);
     }

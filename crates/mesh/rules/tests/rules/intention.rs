@@ -17,12 +17,22 @@ use crate::entries::{intentions, with_http};
 /// What the proxy of db decides on a request from web.
 fn allows(entries: &EntryTables, default: bool, method: &str, path: &str, role: &[&str]) -> bool {
     let header = &|_: &str| role.iter().map(ToString::to_string).collect();
-    let request = Request { method, path: &path::normalized(path), query: "", header };
-    Policy::new(&CallerRules::new(entries, default).of("db")).of("web").allows_request(&request)
+    let request = Request {
+        method,
+        path: &path::normalized(path),
+        query: "",
+        header,
+    };
+    Policy::new(&CallerRules::new(entries, default).of("db"))
+        .of("web")
+        .allows_request(&request)
 }
 
 fn with_permissions(permissions: Value) -> EntryTables {
-    with_http(&[intentions("db", json!([{ "Name": "web", "Permissions": permissions }]))])
+    with_http(&[intentions(
+        "db",
+        json!([{ "Name": "web", "Permissions": permissions }]),
+    )])
 }
 
 #[test]
@@ -54,7 +64,14 @@ fn no_spelling_of_a_path_or_a_header_passes_a_deny() {
     for path in denied.split(' ') {
         assert!(!allows(&entries, true, "GET", path, &[]), "{path}");
     }
-    for path in ["/", "/a/admin", "/a%2Fb", "/%2561dmin", "/%%361dmin", "/a/secrets"] {
+    for path in [
+        "/",
+        "/a/admin",
+        "/a%2Fb",
+        "/%2561dmin",
+        "/%%361dmin",
+        "/a/secrets",
+    ] {
         assert!(allows(&entries, true, "GET", path, &["guest"]), "{path}");
     }
     assert!(!allows(&entries, true, "GET", "/", &["guest", "root"]));
@@ -72,7 +89,13 @@ fn an_intention_that_needs_a_jwt_denies_and_says_so() {
 #[test]
 fn the_intention_of_a_peer_is_not_for_a_local_service_of_that_name() {
     let sources = json!([{ "Name": "web", "Peer": "east", "Action": "allow" }]);
-    assert!(!allows(&with_http(&[intentions("db", sources)]), false, "GET", "/", &[]));
+    assert!(!allows(
+        &with_http(&[intentions("db", sources)]),
+        false,
+        "GET",
+        "/",
+        &[]
+    ));
 }
 
 /// A permission, or a request and the default policy.
@@ -90,12 +113,21 @@ type Model = BTreeMap<[&'static str; 2], (bool, Vec<Case>)>;
 fn case() -> impl Strategy<Value = Case> {
     let path = select(&["/", "/a", "/a/b", "/c"][..]);
     let role = select(&[None, Some("x"), Some("y")][..]);
-    (any::<bool>(), path, select(&["GET", "PUT"][..]), role)
-        .prop_map(|(allows, path, method, role)| Case { allows, path, method, role })
+    (any::<bool>(), path, select(&["GET", "PUT"][..]), role).prop_map(
+        |(allows, path, method, role)| Case {
+            allows,
+            path,
+            method,
+            role,
+        },
+    )
 }
 
 fn model() -> impl Strategy<Value = Model> {
-    let pair = [select(&["db", "api", "*"][..]), select(&["web", "api", "*"][..])];
+    let pair = [
+        select(&["db", "api", "*"][..]),
+        select(&["web", "api", "*"][..]),
+    ];
     btree_map(pair, (any::<bool>(), vec(case(), 0..3)), 0..7).prop_map(|mut model| {
         for ([destination, _], (_, permissions)) in &mut model {
             permissions.retain(|_| *destination != WILDCARD);
@@ -108,7 +140,9 @@ fn entries_of(model: &Model) -> EntryTables {
     let mut sources = BTreeMap::<_, Vec<Value>>::new();
     for ([destination, source], (allows, permissions)) in model {
         let permission = |case: &Case| {
-            let header = case.role.map(|role| json!({ "Name": "role", "Exact": role }));
+            let header = case
+                .role
+                .map(|role| json!({ "Name": "role", "Exact": role }));
             let http = json!({ "PathPrefix": case.path, "Methods": case.method, "Header": header });
             json!({ "Action": Action::of(case.allows).to_string(), "HTTP": http })
         };
@@ -118,7 +152,11 @@ fn entries_of(model: &Model) -> EntryTables {
             "Permissions": Value::from_iter(permissions.iter().map(permission)),
         }));
     }
-    with_http(&Vec::from_iter(sources.into_iter().map(|(name, all)| intentions(name, all.into()))))
+    with_http(&Vec::from_iter(
+        sources
+            .into_iter()
+            .map(|(name, all)| intentions(name, all.into())),
+    ))
 }
 
 proptest! {
@@ -158,8 +196,10 @@ fn the_rules_of_several_services_are_in_the_order_of_their_intentions() {
         let mut rules = caller_rules.of(destination);
         assert!(!rules.pop().unwrap().allows);
         let names: Vec<String> = rules.into_iter().map(|rule| rule.name).collect();
-        let expected: Vec<String> =
-            Intention::to(&entries, destination).iter().map(Intention::name).collect();
+        let expected: Vec<String> = Intention::to(&entries, destination)
+            .iter()
+            .map(Intention::name)
+            .collect();
         assert_eq!(names, expected, "{destination}");
     }
 }
@@ -175,11 +215,20 @@ fn the_index_agrees_with_a_search() {
     let mut index = IntentionIndex::new(&entries);
     for destination in ["db", "DB", "api", "other", "*"] {
         for source in ["web", "Web", "job", "other", "*"] {
-            let call = Call { source, destination };
+            let call = Call {
+                source,
+                destination,
+            };
             let searched = Intention::find(&entries, call).map(|intention| intention.name());
             assert_eq!(index.find(call).map(Intention::name), searched, "{call:?}");
         }
     }
-    let call = Call { source: "job", destination: "api" };
-    assert_eq!(index.find(call).map(Intention::name).as_deref(), Some("job => *"));
+    let call = Call {
+        source: "job",
+        destination: "api",
+    };
+    assert_eq!(
+        index.find(call).map(Intention::name).as_deref(),
+        Some("job => *")
+    );
 }

@@ -78,7 +78,10 @@ fn hosts_and_subsets_multiply_a_plan_only_up_to_its_limit() {
 
 #[test]
 fn a_setting_for_another_kind_of_proxy_is_named() {
-    let plan = plan_of(sidecar(json!({ "Config": { "trusted_proxies": "::1", "x": 1 } })), &[]);
+    let plan = plan_of(
+        sidecar(json!({ "Config": { "trusted_proxies": "::1", "x": 1 } })),
+        &[],
+    );
     let expected =
         "these settings have no effect in this release: Config.trusted_proxies, Config.x";
     assert_eq!(plan.warnings, [expected]);
@@ -91,7 +94,10 @@ fn an_exposed_path_opens_no_other_whatever_its_protocol() {
             json!({ "ListenerPort": 1, "Path": "/a", "LocalPathPort": 2, "Protocol": protocol });
         let plan = plan_of(sidecar(json!({ "Expose": { "Paths": [path] } })), &[]);
         let exposed = &plan.listeners[1];
-        assert_eq!((exposed.role, exposed.sites[0].protocol), (Role::ExposedPath, Protocol::Http));
+        assert_eq!(
+            (exposed.role, exposed.sites[0].protocol),
+            (Role::ExposedPath, Protocol::Http)
+        );
     }
 }
 
@@ -108,10 +114,14 @@ fn the_callees_are_where_routers_and_failovers_lead() {
         let config = json!({ "protocol": protocol });
         json!({ "DestinationName": "api", "LocalBindPort": 1, "Config": config })
     };
-    for (protocol, expected) in
-        [("http", &["api", "billing", "spare"][..]), ("tcp", &["api", "spare"])]
-    {
-        let plan = plan_of(sidecar(json!({ "Upstreams": [upstream(protocol)] })), &entries);
+    for (protocol, expected) in [
+        ("http", &["api", "billing", "spare"][..]),
+        ("tcp", &["api", "spare"]),
+    ] {
+        let plan = plan_of(
+            sidecar(json!({ "Upstreams": [upstream(protocol)] })),
+            &entries,
+        );
         let mut services = Vec::from_iter(callees(&plan).iter().map(|callee| callee.service));
         services.dedup();
         assert_eq!(services, expected);
@@ -127,9 +137,20 @@ fn the_most_specific_host_of_a_gateway_comes_first() {
     ]);
     let listener = json!({ "Port": 80, "Protocol": "http", "Services": services });
     let entry = json!({ "Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener] });
-    let plan = plan_of(json!({ "Kind": "ingress-gateway", "Service": "edge" }), &[entry]);
-    let hosts = Vec::from_iter(plan.listeners[0].sites[0].routes.iter().map(|route| &route.host));
-    assert_eq!(hosts, ["c.example:81", "c.example", "*.example", "b.ingress.*", "*"]);
+    let plan = plan_of(
+        json!({ "Kind": "ingress-gateway", "Service": "edge" }),
+        &[entry],
+    );
+    let hosts = Vec::from_iter(
+        plan.listeners[0].sites[0]
+            .routes
+            .iter()
+            .map(|route| &route.host),
+    );
+    assert_eq!(
+        hosts,
+        ["c.example:81", "c.example", "*.example", "b.ingress.*", "*"]
+    );
 }
 
 #[test]
@@ -146,7 +167,12 @@ fn the_way_to_a_service_may_lead_through_one_without_instances() {
     );
     for (service, through) in [("site", None), ("shop", Some("site"))] {
         let way = Way::find(&plan, service).unwrap();
-        let names = Vec::from_iter(way.choices.iter().flatten().map(|target| &target.source.name));
+        let names = Vec::from_iter(
+            way.choices
+                .iter()
+                .flatten()
+                .map(|target| &target.source.name),
+        );
         assert_eq!((way.port, way.through.as_deref()), (80, through));
         assert_eq!(names, ["shop"]);
     }
@@ -160,8 +186,15 @@ fn a_service_with_another_protocol_than_its_listener_is_named() {
     let sent = json!({ "Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener] });
     let mut entries = with_http(&[]);
     entries.put(Entry::decode(&sent).unwrap().to_row());
-    let plan = plan_with(json!({ "Kind": "ingress-gateway", "Service": "edge" }), &entries);
-    assert!(plan.warnings[0].starts_with("port 80 does not serve \"api\""), "{:?}", plan.warnings);
+    let plan = plan_with(
+        json!({ "Kind": "ingress-gateway", "Service": "edge" }),
+        &entries,
+    );
+    assert!(
+        plan.warnings[0].starts_with("port 80 does not serve \"api\""),
+        "{:?}",
+        plan.warnings
+    );
 }
 
 #[test]
@@ -170,8 +203,13 @@ fn a_gateway_that_binds_all_addresses_binds_no_single_one_and_says_that_it_is_re
     let mut gateway = json!({ "Kind": "ingress-gateway", "Address": "10.0.0.1", "Port": 80 });
     gateway["Proxy"] = json!({ "Config": config });
     let plan = plan_of(gateway, &[]);
-    let [listener] = &*plan.listeners else { panic!("{plan:?}") };
-    assert_eq!((&*listener.address, listener.sites[0].routes[0].is_probe), ("0.0.0.0:80", true));
+    let [listener] = &*plan.listeners else {
+        panic!("{plan:?}")
+    };
+    assert_eq!(
+        (&*listener.address, listener.sites[0].routes[0].is_probe),
+        ("0.0.0.0:80", true)
+    );
 }
 
 #[test]
@@ -200,7 +238,10 @@ fn a_tcp_connection_is_hashed_only_by_its_source() {
         let upstream = json!({ "DestinationName": "db", "LocalBindPort": 9191 });
         let service = sidecar(json!({ "Upstreams": [upstream] }));
         let plan = plan_of(service, &[defaults, resolver.clone()]);
-        assert_eq!(plan.targets.last().unwrap().balancing.hash_policies.len(), expected);
+        assert_eq!(
+            plan.targets.last().unwrap().balancing.hash_policies.len(),
+            expected
+        );
     }
 }
 
@@ -215,9 +256,15 @@ fn the_tls_version_of_a_listener_replaces_that_of_its_gateway() {
     let tls = json!({ "Enabled": true, "TLSMinVersion": "TLSv1_3" });
     let entry =
         json!({ "Kind": "ingress-gateway", "Name": "in", "TLS": tls, "Listeners": listeners });
-    let plan = plan_of(json!({ "Kind": "ingress-gateway", "Service": "in" }), &[entry]);
-    let needs_tls13: Vec<bool> =
-        plan.listeners.iter().map(|listener| listener.needs_tls13).collect();
+    let plan = plan_of(
+        json!({ "Kind": "ingress-gateway", "Service": "in" }),
+        &[entry],
+    );
+    let needs_tls13: Vec<bool> = plan
+        .listeners
+        .iter()
+        .map(|listener| listener.needs_tls13)
+        .collect();
     assert_eq!(needs_tls13, [true, false]);
 }
 
@@ -227,5 +274,8 @@ fn a_running_gateway_is_warned_of_a_service_without_sni() {
     let entry = json!({ "Kind": "terminating-gateway", "Name": "exit", "Services": services });
     let gateway = json!({ "Kind": "terminating-gateway", "Service": "exit", "Port": 8443 });
     let warnings = plan_of(gateway, &[entry]).warnings;
-    assert!(matches!(&*warnings, [why] if why.starts_with("set SNI for \"db\"")), "{warnings:?}");
+    assert!(
+        matches!(&*warnings, [why] if why.starts_with("set SNI for \"db\"")),
+        "{warnings:?}"
+    );
 }

@@ -6,7 +6,10 @@ use tribune_mesh_rules::request::template::{Part, Variable, for_envoy, parse};
 #[test]
 fn only_variables_stay_variables_for_envoy() {
     for (value, expected) in [
-        ("for=%DOWNSTREAM_REMOTE_ADDRESS%;", "for=%DOWNSTREAM_REMOTE_ADDRESS%;"),
+        (
+            "for=%DOWNSTREAM_REMOTE_ADDRESS%;",
+            "for=%DOWNSTREAM_REMOTE_ADDRESS%;",
+        ),
         ("t=%START_TIME(%s.%3f)%", "t=%START_TIME(%s.%3f)%"),
         ("%REQ(a?b):9%%UPSTREAM_HOST%", "%REQ(a?b):9%%UPSTREAM_HOST%"),
         ("%ENVIRONMENT(TOKEN)%", "%%ENVIRONMENT(TOKEN)%%"),
@@ -16,7 +19,10 @@ fn only_variables_stay_variables_for_envoy() {
     }
     let names = vec!["x-a".to_owned(), ":path".to_owned()];
     let text = "%REQ(X-A?:PATH)%";
-    assert_eq!(parse(text), [Part::Variable(Variable::Header(names), text.to_owned())]);
+    assert_eq!(
+        parse(text),
+        [Part::Variable(Variable::Header(names), text.to_owned())]
+    );
 }
 
 proptest! {

@@ -18,7 +18,9 @@ fn a_variable_that_a_proxy_does_not_fill_in_gets_a_warning() {
     let values = json!({ "a": "%HOSTNAME% 5%", "b": "%UPSTREAM_HOST%", "c": "to %CLIENT_IP%" });
     let routes = json!([{ "Destination": { "ResponseHeaders": { "Add": values } } }]);
     let found = warnings(&json!({ "Kind": "service-router", "Name": "db", "Routes": routes }));
-    let [of_envoy, unknown] = &*found else { panic!("{found:?}") };
+    let [of_envoy, unknown] = &*found else {
+        panic!("{found:?}")
+    };
     assert!(of_envoy.ends_with("does not: %UPSTREAM_HOST%"));
     assert!(unknown.starts_with("%CLIENT_IP% "));
 }
@@ -34,12 +36,27 @@ fn a_value_that_proxies_replace_gets_a_warning() {
     let check = json!({ "PassiveHealthCheck": { "MaxEjectionPercent": 101 } });
     assert_eq!(warnings(&retries(10)), [""; 0]);
     for (sent, end) in [
-        (retries(11), "Routes[0].Destination.NumRetries is 11, but proxies use 10"),
+        (
+            retries(11),
+            "Routes[0].Destination.NumRetries is 11, but proxies use 10",
+        ),
         (ring(json!({ "MaximumRingSize": 9_000_000 })), "use 8388608"),
-        (ring(json!({ "MinimumRingSize": 9, "MaximumRingSize": 8 })), "9, but proxies use 8"),
-        (balancing(json!({ "LeastRequestConfig": { "ChoiceCount": 1 } })), "use 2"),
-        (json!({ "Kind": "ingress-gateway", "Defaults": check }), "use 100"),
-        (json!({ "Kind": "service-resolver", "RequestTimeout": "99999h" }), "ten years"),
+        (
+            ring(json!({ "MinimumRingSize": 9, "MaximumRingSize": 8 })),
+            "9, but proxies use 8",
+        ),
+        (
+            balancing(json!({ "LeastRequestConfig": { "ChoiceCount": 1 } })),
+            "use 2",
+        ),
+        (
+            json!({ "Kind": "ingress-gateway", "Defaults": check }),
+            "use 100",
+        ),
+        (
+            json!({ "Kind": "service-resolver", "RequestTimeout": "99999h" }),
+            "ten years",
+        ),
     ] {
         let found = warnings(&sent);
         assert!(found[0].ends_with(end), "{found:?}");
@@ -60,19 +77,34 @@ fn a_value_that_a_proxy_ignores_gets_a_warning() {
             json!({ "Kind": "proxy-defaults", "Config": { "idle_timeout_ms": 5000 } }),
             "but Envoy does not: Config.idle_timeout_ms",
         ),
-        (router(json!({ "Destination": host })), "Envoy does not: variables in the header Host"),
+        (
+            router(json!({ "Destination": host })),
+            "Envoy does not: variables in the header Host",
+        ),
         (
             router(json!({ "Destination": { "RetryOn": ["envoy-ratelimited"] } })),
             "own proxy does not: RetryOn envoy-ratelimited",
         ),
-        (router(json!({ "Match": path })), "on a PathRegex: begin the expression with (?i)"),
+        (
+            router(json!({ "Match": path })),
+            "on a PathRegex: begin the expression with (?i)",
+        ),
         (
             json!({ "Kind": "service-intentions", "Sources": [source] }),
             "on a Regex: begin the expression with (?i)",
         ),
-        (gateway(json!({ "Name": "db", "SNI": "db.example" })), "connects without TLS"),
-        (gateway(json!({ "Name": "db", "CAFile": "ca.pem" })), "any certificate from the CA"),
-        (mesh(json!({ "TLSMinVersion": "TLSv1_0" })), "but proxies use TLSv1_2"),
+        (
+            gateway(json!({ "Name": "db", "SNI": "db.example" })),
+            "connects without TLS",
+        ),
+        (
+            gateway(json!({ "Name": "db", "CAFile": "ca.pem" })),
+            "any certificate from the CA",
+        ),
+        (
+            mesh(json!({ "TLSMinVersion": "TLSv1_0" })),
+            "but proxies use TLSv1_2",
+        ),
         (
             mesh(json!({ "CipherSuites": ["a"] })),
             "the list is ignored, and proxies require TLS 1.3",
@@ -97,9 +129,15 @@ fn the_warning_about_sni_concerns_only_the_services_that_lack_it() {
         { "Name": "*", "CAFile": "ca.pem" },
     ]);
     let sent = json!({ "Kind": "terminating-gateway", "Services": services });
-    let Entry::TerminatingGateway(entry) = Entry::decode(&sent).unwrap() else { panic!() };
+    let Entry::TerminatingGateway(entry) = Entry::decode(&sent).unwrap() else {
+        panic!()
+    };
     assert_eq!(of_missing_sni_for(&entry, "db"), None);
-    assert!(of_missing_sni_for(&entry, "api").unwrap().starts_with("set SNI for \"*\": "));
+    assert!(
+        of_missing_sni_for(&entry, "api")
+            .unwrap()
+            .starts_with("set SNI for \"*\": ")
+    );
 }
 
 #[test]
@@ -109,7 +147,10 @@ fn the_writer_of_a_service_learns_what_a_proxy_ignores() {
         let service = json!({ "Name": "web", "Connect": { "SidecarService": sidecar } });
         of_service(&serde_json::from_value(service).unwrap())
     };
-    assert_eq!(warnings(json!({ "bind_port": 8443, "envoy_stats_tags": ["a=b"] })), [""; 0]);
+    assert_eq!(
+        warnings(json!({ "bind_port": 8443, "envoy_stats_tags": ["a=b"] })),
+        [""; 0]
+    );
     let found = warnings(json!({ "local_idle_timeout_ms": 1, "max_streams": 7 }));
     let expected = [
         format!("{ONLY_ENVOY}: Config.local_idle_timeout_ms"),
@@ -122,7 +163,10 @@ fn the_writer_of_a_service_learns_what_a_proxy_ignores() {
 fn a_duration_without_a_unit_gets_a_warning() {
     let sent = json!({ "Kind": "service-resolver", "ConnectTimeout": 5, "RequestTimeout": "1ms" });
     let found = warnings(&sent);
-    assert!(matches!(&*found, [why] if why.starts_with("ConnectTimeout is less")), "{found:?}");
+    assert!(
+        matches!(&*found, [why] if why.starts_with("ConnectTimeout is less")),
+        "{found:?}"
+    );
 }
 
 #[test]
@@ -133,7 +177,11 @@ fn defaults_that_hide_the_global_protocol_get_a_warning() {
         |protocol| entry(json!({ "Kind": "service-defaults", "Name": "db", "Protocol": protocol }));
     for (written, related) in [(global.clone(), of_db("")), (of_db(""), global.clone())] {
         assert_eq!(related_kind(&written), Some(related.kind()));
-        assert!(of_hidden_protocols(&written, [related]).unwrap().contains("of \"db\" have"));
+        assert!(
+            of_hidden_protocols(&written, [related])
+                .unwrap()
+                .contains("of \"db\" have")
+        );
     }
     assert_eq!(of_hidden_protocols(&global, [of_db("tcp")]), None);
     assert_eq!(of_hidden_protocols(&of_db(""), []), None);
@@ -146,5 +194,8 @@ fn a_setting_without_effect_is_named_and_one_that_restricts_is_refused() {
     sent["EnvoyExtensions"] = json!([{ "Name": "builtin/ext-authz" }]);
     let expected = "the Envoy extension \"builtin/ext-authz\" may restrict access, and \
                     Tribune cannot enforce it";
-    assert_eq!(write(&mut with_http(&[]), &sent).unwrap_err().to_string(), expected);
+    assert_eq!(
+        write(&mut with_http(&[]), &sent).unwrap_err().to_string(),
+        expected
+    );
 }

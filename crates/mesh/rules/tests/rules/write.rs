@@ -17,13 +17,22 @@ fn entries_beyond_the_total_size_can_only_shrink() {
     let mut entries = EntryTables::default();
     let row = Entry::decode(&defaults("large", 0)).unwrap().to_row();
     write(&mut entries, &defaults("small", 9)).unwrap();
-    entries.put(EntryRow { json: Secret::new(" ".repeat(ENTRIES_BYTES_MAX)), ..row });
+    entries.put(EntryRow {
+        json: Secret::new(" ".repeat(ENTRIES_BYTES_MAX)),
+        ..row
+    });
     for (name, bytes) in [("small", 10), ("new", 1)] {
-        assert_eq!(write(&mut entries, &defaults(name, bytes)), Err(WriteError::TooManyBytes));
+        assert_eq!(
+            write(&mut entries, &defaults(name, bytes)),
+            Err(WriteError::TooManyBytes)
+        );
     }
     write(&mut entries, &defaults("small", 8)).unwrap();
-    let delete =
-        EntryWrite::Delete { kind: kind::DEFAULTS.into(), name: "small".into(), cas: None };
+    let delete = EntryWrite::Delete {
+        kind: kind::DEFAULTS.into(),
+        name: "small".into(),
+        cas: None,
+    };
     assert!(plan(&entries, &Rights::All, "dc1", &delete).is_ok());
     write(&mut entries, &defaults("large", 1)).unwrap();
     write(&mut entries, &defaults("new", 1)).unwrap();

@@ -28,13 +28,19 @@ pub(super) fn add(
     options: &ProxyOptions<'_>,
 ) -> Result<(), BootstrapError> {
     let mut add_cluster = |name, place: String| {
-        resources.clusters.push(OwnOrUsers::Own(link::cluster(name, &place)));
+        resources
+            .clusters
+            .push(OwnOrUsers::Own(link::cluster(name, &place)));
     };
     if !options.metrics_backend_port.is_empty() {
-        add_cluster(BACKEND_CLUSTER, format!("127.0.0.1:{}", options.metrics_backend_port));
+        add_cluster(
+            BACKEND_CLUSTER,
+            format!("127.0.0.1:{}", options.metrics_backend_port),
+        );
     }
-    let wanted =
-        openings(config, options).into_iter().filter(|opening| !opening.address.is_empty());
+    let wanted = openings(config, options)
+        .into_iter()
+        .filter(|opening| !opening.address.is_empty());
     let listeners = wanted.map(listener).collect::<Result<Vec<_>, _>>()?;
     if admin.ip().is_unspecified() {
         admin.set_ip([127, 0, 0, 1].into());
@@ -48,46 +54,80 @@ pub(super) fn add(
 
 fn openings<'a>(config: &'a ProxyConfig, options: &ProxyOptions<'a>) -> [Opening<'a>; 3] {
     let has_backend = !options.metrics_backend_port.is_empty();
-    let metrics = if has_backend { BACKEND_CLUSTER } else { ADMIN_CLUSTER };
+    let metrics = if has_backend {
+        BACKEND_CLUSTER
+    } else {
+        ADMIN_CLUSTER
+    };
     [
         Opening {
             name: "envoy_prometheus_metrics",
             setting: "envoy_prometheus_bind_addr",
             address: &config.prometheus_address,
             path: PathMatch::Path(options.metrics_path.to_owned()),
-            action: RouteAction { cluster: metrics, prefix_rewrite: "/stats/prometheus" },
+            action: RouteAction {
+                cluster: metrics,
+                prefix_rewrite: "/stats/prometheus",
+            },
         },
         Opening {
             name: "envoy_metrics",
             setting: "envoy_stats_bind_addr",
             address: &config.stats_address,
             path: PathMatch::Prefix("/stats".to_owned()),
-            action: RouteAction { cluster: ADMIN_CLUSTER, prefix_rewrite: "/stats" },
+            action: RouteAction {
+                cluster: ADMIN_CLUSTER,
+                prefix_rewrite: "/stats",
+            },
         },
         Opening {
             name: "envoy_ready",
             setting: "-envoy-ready-bind-address",
             address: options.ready_address,
             path: PathMatch::Path("/ready".to_owned()),
-            action: RouteAction { cluster: ADMIN_CLUSTER, prefix_rewrite: "/ready" },
+            action: RouteAction {
+                cluster: ADMIN_CLUSTER,
+                prefix_rewrite: "/ready",
+            },
         },
     ]
 }
 
 fn listener(opening: Opening<'_>) -> Result<Listener, BootstrapError> {
-    let Opening { name, setting, address, path, action } = opening;
-    let host =
-        VirtualHost { name, domains: ["*"], routes: [Route { r#match: path, route: action }] };
-    let router =
-        Extension::new("envoy.filters.http.router", messages::Router::TYPE_URL, NoSettings {});
+    let Opening {
+        name,
+        setting,
+        address,
+        path,
+        action,
+    } = opening;
+    let host = VirtualHost {
+        name,
+        domains: ["*"],
+        routes: [Route {
+            r#match: path,
+            route: action,
+        }],
+    };
+    let router = Extension::new(
+        "envoy.filters.http.router",
+        messages::Router::TYPE_URL,
+        NoSettings {},
+    );
     let manager = HttpManager {
         stat_prefix: name,
         normalize_path: true,
-        route_config: RouteTable { virtual_hosts: [host] },
+        route_config: RouteTable {
+            virtual_hosts: [host],
+        },
         http_filters: [router],
     };
     let filter = "envoy.filters.network.http_connection_manager";
-    let filters = [Extension::new(filter, messages::HttpManager::TYPE_URL, manager)];
+    let filters = [Extension::new(
+        filter,
+        messages::HttpManager::TYPE_URL,
+        manager,
+    )];
     Ok(Listener {
         name: format!("{name}_listener"),
         address: link::address(&listen_address(setting, address)?.to_string()),

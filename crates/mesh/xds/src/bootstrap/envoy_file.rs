@@ -101,9 +101,16 @@ pub(super) struct Locality {
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(super) enum NodeMetadata {
-    Proxy { namespace: &'static str, partition: &'static str },
-    Edge { services: Vec<String> },
-    Grpc { token: String },
+    Proxy {
+        namespace: &'static str,
+        partition: &'static str,
+    },
+    Edge {
+        services: Vec<String>,
+    },
+    Grpc {
+        token: String,
+    },
 }
 
 #[derive(Serialize)]
@@ -380,7 +387,13 @@ pub(super) struct StatsTag {
 
 impl<T> Extension<T> {
     pub fn new(name: &str, type_url: &str, settings: T) -> Extension<T> {
-        let typed_config = Typed { type_url: type_url.to_owned(), settings };
-        Extension { name: name.to_owned(), typed_config }
+        let typed_config = Typed {
+            type_url: type_url.to_owned(),
+            settings,
+        };
+        Extension {
+            name: name.to_owned(),
+            typed_config,
+        }
     }
 }

@@ -35,16 +35,24 @@ enum Credentials {
 }
 
 pub fn for_grpc(link: &AgentLink, node: DirectNode<'_>) -> GrpcBootstrap {
-    let credentials = link.tls.clone().map_or(Credentials::Insecure, |tls| Credentials::Tls {
-        ca_certificate_file: tls.ca_file,
-        certificate_file: tls.cert_file,
-        private_key_file: tls.key_file,
-    });
+    let credentials = link
+        .tls
+        .clone()
+        .map_or(Credentials::Insecure, |tls| Credentials::Tls {
+            ca_certificate_file: tls.ca_file,
+            certificate_file: tls.cert_file,
+            private_key_file: tls.key_file,
+        });
     let server = Server {
         server_uri: link.address.replacen("unix://", "unix:", 1),
         channel_creds: [credentials],
         server_features: ["xds_v3"],
     };
-    let token = (!link.token.is_empty()).then(|| NodeMetadata::Grpc { token: link.token.clone() });
-    GrpcBootstrap { xds_servers: [server], node: node.with_metadata(token) }
+    let token = (!link.token.is_empty()).then(|| NodeMetadata::Grpc {
+        token: link.token.clone(),
+    });
+    GrpcBootstrap {
+        xds_servers: [server],
+        node: node.with_metadata(token),
+    }
 }

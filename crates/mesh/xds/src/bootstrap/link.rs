@@ -57,18 +57,26 @@ impl BootstrappedProxy {
             }
         })?;
         let cluster =
-            file.static_resources.clusters.into_iter().find_map(|cluster| match cluster {
-                OwnOrUsers::Own(cluster) if cluster.name == AGENT_CLUSTER => Some(cluster),
-                _ => None,
-            });
+            file.static_resources
+                .clusters
+                .into_iter()
+                .find_map(|cluster| match cluster {
+                    OwnOrUsers::Own(cluster) if cluster.name == AGENT_CLUSTER => Some(cluster),
+                    _ => None,
+                });
         let cluster = cluster.ok_or(ForeignBootstrap::OtherContent)?;
-        let [EndpointGroup { lb_endpoints: [agent] }] = cluster.load_assignment.endpoints;
+        let [
+            EndpointGroup {
+                lb_endpoints: [agent],
+            },
+        ] = cluster.load_assignment.endpoints;
         let [service] = file.dynamic_resources.ads_config.grpc_services;
         let link = AgentLink {
             address: match agent.endpoint.address {
-                Address::SocketAddress { address, port_value } => {
-                    host_and_port(&address, port_value)
-                }
+                Address::SocketAddress {
+                    address,
+                    port_value,
+                } => host_and_port(&address, port_value),
                 Address::Pipe(Path { path }) => format!("unix://{path}"),
             },
             token: service
@@ -77,33 +85,58 @@ impl BootstrappedProxy {
                 .map(|pair| pair.value)
                 .next()
                 .unwrap_or_default(),
-            tls: cluster.transport_socket.map(|socket| socket.typed_config.settings.into()),
+            tls: cluster
+                .transport_socket
+                .map(|socket| socket.typed_config.settings.into()),
         };
-        Ok(BootstrappedProxy { id: file.node.id, link })
+        Ok(BootstrappedProxy {
+            id: file.node.id,
+            link,
+        })
     }
 }
 
 impl AgentLink {
     pub(super) fn envoy_ads(&self) -> AdsConfig {
         // By default, Envoy may wait 30 seconds before it notices that the agent is back.
-        let retry_back_off = BackOff { base_interval: "0.250s", max_interval: "3s" };
-        let token = Metadata { key: "x-consul-token".to_owned(), value: self.token.clone() };
-        let envoy_grpc =
-            EnvoyGrpc { cluster_name: AGENT_CLUSTER, retry_policy: RetryPolicy { retry_back_off } };
+        let retry_back_off = BackOff {
+            base_interval: "0.250s",
+            max_interval: "3s",
+        };
+        let token = Metadata {
+            key: "x-consul-token".to_owned(),
+            value: self.token.clone(),
+        };
+        let envoy_grpc = EnvoyGrpc {
+            cluster_name: AGENT_CLUSTER,
+            retry_policy: RetryPolicy { retry_back_off },
+        };
         AdsConfig {
             api_type: "DELTA_GRPC",
             transport_api_version: "V3",
             set_node_on_first_message_only: true,
-            grpc_services: [GrpcService { initial_metadata: vec![token], envoy_grpc }],
+            grpc_services: [GrpcService {
+                initial_metadata: vec![token],
+                envoy_grpc,
+            }],
         }
     }
 
     pub(super) fn envoy_cluster(&self) -> Cluster {
-        let connection_keepalive = Keepalive { interval: "30s", timeout: "20s" };
-        let http2_protocol_options = Http2Options { connection_keepalive };
+        let connection_keepalive = Keepalive {
+            interval: "30s",
+            timeout: "20s",
+        };
+        let http2_protocol_options = Http2Options {
+            connection_keepalive,
+        };
         let options = Typed {
             type_url: messages::UpstreamHttp::TYPE_URL.to_owned(),
-            settings: HttpOptions { explicit_http_config: ExplicitHttp { http2_protocol_options } },
+            settings: HttpOptions {
+                explicit_http_config: ExplicitHttp {
+                    http2_protocol_options,
+                },
+            },
         };
         let socket =
             |tls: &LinkTls| Extension::new("tls", messages::UpstreamTls::TYPE_URL, tls.into());
@@ -121,28 +154,50 @@ impl From<&LinkTls> for UpstreamTls {
     fn from(tls: &LinkTls) -> UpstreamTls {
         let name = |san_type| SanMatcher {
             san_type,
-            matcher: ExactText { exact: tls.server_name.clone() },
+            matcher: ExactText {
+                exact: tls.server_name.clone(),
+            },
         };
         let names = (!tls.server_name.is_empty()).then(|| ["DNS", "IP_ADDRESS"].map(name));
         let own = (!tls.cert_file.is_empty()).then(|| TlsCertificate {
-            certificate_chain: FileName { filename: tls.cert_file.clone() },
-            private_key: FileName { filename: tls.key_file.clone() },
+            certificate_chain: FileName {
+                filename: tls.cert_file.clone(),
+            },
+            private_key: FileName {
+                filename: tls.key_file.clone(),
+            },
         });
         let common_tls_context = CommonTls {
             validation_context: Validation {
-                trusted_ca: InlineText { inline_string: tls.ca_pem.clone() },
+                trusted_ca: InlineText {
+                    inline_string: tls.ca_pem.clone(),
+                },
                 match_typed_subject_alt_names: names.into_iter().flatten().collect(),
             },
-            tls_params: TlsParameters { tls_maximum_protocol_version: "TLSv1_3" },
+            tls_params: TlsParameters {
+                tls_maximum_protocol_version: "TLSv1_3",
+            },
             tls_certificates: own.into_iter().collect(),
         };
-        UpstreamTls { sni: tls.server_name.clone(), common_tls_context }
+        UpstreamTls {
+            sni: tls.server_name.clone(),
+            common_tls_context,
+        }
     }
 }
 
 impl From<UpstreamTls> for LinkTls {
-    fn from(UpstreamTls { sni, common_tls_context: context }: UpstreamTls) -> LinkTls {
-        let own = context.tls_certificates.into_iter().next().unwrap_or_default();
+    fn from(
+        UpstreamTls {
+            sni,
+            common_tls_context: context,
+        }: UpstreamTls,
+    ) -> LinkTls {
+        let own = context
+            .tls_certificates
+            .into_iter()
+            .next()
+            .unwrap_or_default();
         LinkTls {
             ca_pem: context.validation_context.trusted_ca.inline_string,
             ca_file: String::new(),
@@ -155,14 +210,20 @@ impl From<UpstreamTls> for LinkTls {
 
 pub(super) fn cluster(name: &str, place: &str) -> Cluster {
     let is_fixed = place.starts_with("unix://") || split_address(place).0.parse::<IpAddr>().is_ok();
-    let endpoint = LbEndpoint { endpoint: Addressed { address: address(place) } };
+    let endpoint = LbEndpoint {
+        endpoint: Addressed {
+            address: address(place),
+        },
+    };
     Cluster {
         name: name.to_owned(),
         discovery: if is_fixed { "STATIC" } else { "STRICT_DNS" },
         dns_lookup_family: "V4_PREFERRED",
         load_assignment: Assignment {
             cluster_name: name.to_owned(),
-            endpoints: [EndpointGroup { lb_endpoints: [endpoint] }],
+            endpoints: [EndpointGroup {
+                lb_endpoints: [endpoint],
+            }],
         },
         typed_extension_protocol_options: Default::default(),
         transport_socket: None,
@@ -171,10 +232,13 @@ pub(super) fn cluster(name: &str, place: &str) -> Cluster {
 
 pub(super) fn address(text: &str) -> Address {
     match (text.strip_prefix("unix://"), split_address(text)) {
-        (Some(path), _) => Address::Pipe(Path { path: path.to_owned() }),
-        (None, (host, port_value)) => {
-            Address::SocketAddress { address: host.to_owned(), port_value }
-        }
+        (Some(path), _) => Address::Pipe(Path {
+            path: path.to_owned(),
+        }),
+        (None, (host, port_value)) => Address::SocketAddress {
+            address: host.to_owned(),
+            port_value,
+        },
     }
 }
 
@@ -193,11 +257,33 @@ mod tests {
             ..LinkTls::default()
         };
         for (address, tls) in [("[::1]:8503", Some(tls)), ("unix://grpc.sock", None)] {
-            let link = AgentLink { address: address.into(), token: "t".into(), tls };
-            let file = for_edge(&link, DirectNode { id: "web", zone: "" }, "19000", &[]).unwrap();
+            let link = AgentLink {
+                address: address.into(),
+                token: "t".into(),
+                tls,
+            };
+            let file = for_edge(
+                &link,
+                DirectNode {
+                    id: "web",
+                    zone: "",
+                },
+                "19000",
+                &[],
+            )
+            .unwrap();
             let read = BootstrappedProxy::parse(&serde_json::to_string(&file).unwrap());
-            assert_eq!(read.unwrap(), BootstrappedProxy { id: "web".into(), link });
+            assert_eq!(
+                read.unwrap(),
+                BootstrappedProxy {
+                    id: "web".into(),
+                    link
+                }
+            );
         }
-        assert!(matches!(BootstrappedProxy::parse("{}"), Err(ForeignBootstrap::OtherContent)));
+        assert!(matches!(
+            BootstrappedProxy::parse("{}"),
+            Err(ForeignBootstrap::OtherContent)
+        ));
     }
 }

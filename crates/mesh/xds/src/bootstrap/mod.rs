@@ -24,8 +24,11 @@ use crate::messages::{FileLog, split_address};
 const REGEX_SIZE_MAX: u32 = 1 << 20;
 
 /// The configuration comes from the agent. Envoy is not ready before, however long that takes.
-const FROM_AGENT: ConfigSource =
-    ConfigSource { ads: NoSettings {}, resource_api_version: "V3", initial_fetch_timeout: "0s" };
+const FROM_AGENT: ConfigSource = ConfigSource {
+    ads: NoSettings {},
+    resource_api_version: "V3",
+    initial_fetch_timeout: "0s",
+};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
@@ -60,8 +63,15 @@ pub struct DirectNode<'a> {
 
 impl DirectNode<'_> {
     fn with_metadata(self, metadata: Option<NodeMetadata>) -> Node {
-        let locality = Some(Locality { zone: self.zone.to_owned() });
-        Node { id: self.id.to_owned(), cluster: self.id.to_owned(), locality, metadata }
+        let locality = Some(Locality {
+            zone: self.zone.to_owned(),
+        });
+        Node {
+            id: self.id.to_owned(),
+            cluster: self.id.to_owned(),
+            locality,
+            metadata,
+        }
     }
 }
 
@@ -76,7 +86,9 @@ pub fn for_edge(
     admin: &str,
     services: &[String],
 ) -> Result<EnvoyBootstrap, BootstrapError> {
-    let node = node.with_metadata(Some(NodeMetadata::Edge { services: services.to_vec() }));
+    let node = node.with_metadata(Some(NodeMetadata::Edge {
+        services: services.to_vec(),
+    }));
     Ok(for_envoy(link, node, admin_address(admin)?))
 }
 
@@ -93,21 +105,40 @@ pub fn for_proxy(
 ) -> Result<EnvoyBootstrap, BootstrapError> {
     let config =
         ProxySettings::read(&proxy.proxy.config.clone().unwrap_or_default(), findings).config;
-    let metadata = Some(NodeMetadata::Proxy { namespace: "default", partition: "default" });
-    let node =
-        Node { id: proxy.id.clone(), cluster: proxy.service.clone(), locality: None, metadata };
+    let metadata = Some(NodeMetadata::Proxy {
+        namespace: "default",
+        partition: "default",
+    });
+    let node = Node {
+        id: proxy.id.clone(),
+        cluster: proxy.service.clone(),
+        locality: None,
+        metadata,
+    };
     let admin = admin_address(options.admin)?;
     let mut file = for_envoy(link, node, admin);
     file.dynamic_resources.lds_config = Some(FROM_AGENT);
     if !options.admin_log.is_empty() {
-        let path = Path { path: options.admin_log.to_owned() };
-        file.admin.access_log.push(Extension::new("admin", FileLog::TYPE_URL, path));
+        let path = Path {
+            path: options.admin_log.to_owned(),
+        };
+        file.admin
+            .access_log
+            .push(Extension::new("admin", FileLog::TYPE_URL, path));
     }
     let resources = &mut file.static_resources;
     admin_listeners::add(resources, &config, admin, options)?;
-    let clusters = embedded("envoy_extra_static_clusters_json", &config.extra_clusters_json)?;
-    resources.clusters.extend(clusters.into_iter().map(OwnOrUsers::Users));
-    let listeners = embedded("envoy_extra_static_listeners_json", &config.extra_listeners_json)?;
+    let clusters = embedded(
+        "envoy_extra_static_clusters_json",
+        &config.extra_clusters_json,
+    )?;
+    resources
+        .clusters
+        .extend(clusters.into_iter().map(OwnOrUsers::Users));
+    let listeners = embedded(
+        "envoy_extra_static_listeners_json",
+        &config.extra_listeners_json,
+    )?;
     resources
         .listeners
         .get_or_insert_default()
@@ -124,9 +155,17 @@ fn for_envoy(link: &AgentLink, node: Node, admin: SocketAddr) -> EnvoyBootstrap 
         rules_split_headers: false,
     };
     EnvoyBootstrap {
-        admin: Admin { address: link::address(&admin.to_string()), access_log: Vec::new() },
+        admin: Admin {
+            address: link::address(&admin.to_string()),
+            access_log: Vec::new(),
+        },
         node,
-        layered_runtime: Runtime { layers: [RuntimeLayer { name: "base", static_layer }] },
+        layered_runtime: Runtime {
+            layers: [RuntimeLayer {
+                name: "base",
+                static_layer,
+            }],
+        },
         static_resources: StaticResources {
             clusters: vec![OwnOrUsers::Own(link.envoy_cluster())],
             listeners: None,
@@ -149,7 +188,8 @@ fn embedded(key: &'static str, text: &str) -> Result<Vec<Opaque>, BootstrapError
 /// The admin port has no authentication, so it is local unless a host is given.
 fn admin_address(text: &str) -> Result<SocketAddr, BootstrapError> {
     let port = text.trim_start_matches(':').parse::<u16>();
-    port.map(|port| ([127, 0, 0, 1], port).into()).or_else(|_| listen_address("-admin-bind", text))
+    port.map(|port| ([127, 0, 0, 1], port).into())
+        .or_else(|_| listen_address("-admin-bind", text))
 }
 
 fn listen_address(key: &'static str, text: &str) -> Result<SocketAddr, BootstrapError> {
@@ -160,5 +200,9 @@ fn listen_address(key: &'static str, text: &str) -> Result<SocketAddr, Bootstrap
         host => host.parse().ok(),
     };
     let ip = ip.filter(|_| port > 0 || text.ends_with(":0"));
-    Ok((ip.ok_or_else(|| BootstrapError::Address(key, text.to_owned()))?, port).into())
+    Ok((
+        ip.ok_or_else(|| BootstrapError::Address(key, text.to_owned()))?,
+        port,
+    )
+        .into())
 }

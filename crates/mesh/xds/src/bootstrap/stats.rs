@@ -31,11 +31,18 @@ pub(super) fn telemetry(
         Some(of_user) => OwnOrUsers::Users(of_user),
         None => OwnOrUsers::Own(labels(service, config, options)),
     };
-    let of_user = embedded("envoy_extra_stats_sinks_json", &config.extra_stats_sinks_json)?;
+    let of_user = embedded(
+        "envoy_extra_stats_sinks_json",
+        &config.extra_stats_sinks_json,
+    )?;
     let mut stats_sinks = Vec::from_iter(of_user.into_iter().map(OwnOrUsers::Users));
     for (key, url, kind) in [
         ("envoy_statsd_url", &config.statsd_url, "StatsdSink"),
-        ("envoy_dogstatsd_url", &config.dogstatsd_url, "DogStatsdSink"),
+        (
+            "envoy_dogstatsd_url",
+            &config.dogstatsd_url,
+            "DogStatsdSink",
+        ),
     ] {
         let address = match &*sink_url(url, options.variable) {
             "" => continue,
@@ -45,7 +52,11 @@ pub(super) fn telemetry(
             }
         };
         let type_url = format!("type.googleapis.com/envoy.config.metrics.v3.{kind}");
-        stats_sinks.push(OwnOrUsers::Own(Extension::new(key, &type_url, Addressed { address })));
+        stats_sinks.push(OwnOrUsers::Own(Extension::new(
+            key,
+            &type_url,
+            Addressed { address },
+        )));
     }
     let flush_ms = config.stats_flush_interval.to_std().as_millis();
     Ok(Telemetry {
@@ -58,7 +69,10 @@ pub(super) fn telemetry(
 }
 
 fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> StatsConfig {
-    let of_user = config.stats_tags.iter().map(|tag| tag.split_once('=').unwrap_or((tag, "1")));
+    let of_user = config
+        .stats_tags
+        .iter()
+        .map(|tag| tag.split_once('=').unwrap_or((tag, "1")));
     let fixed = of_user.chain([
         ("local_cluster", service),
         ("consul.source.service", service),
@@ -80,17 +94,32 @@ fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> St
     }
     let mut seen = BTreeSet::new();
     stats_tags.retain(|tag| seen.insert(tag.tag_name.clone()));
-    StatsConfig { stats_tags, use_all_default_tags: true }
+    StatsConfig {
+        stats_tags,
+        use_all_default_tags: true,
+    }
 }
 
 /// Envoy removes the first group from a metric's name, and takes the second as the value.
 fn extracted(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag> {
-    let labels = || template.split('<').skip(1).filter_map(|group| Some(group.split_once(':')?.0));
+    let labels = || {
+        template
+            .split('<')
+            .skip(1)
+            .filter_map(|group| Some(group.split_once(':')?.0))
+    };
     labels().map(move |wanted| {
         let regex = labels().fold(template.replace('>', ")"), |regex, label| {
-            regex.replace(&format!("<{label}:"), if label == wanted { "(" } else { "(?:" })
+            regex.replace(
+                &format!("<{label}:"),
+                if label == wanted { "(" } else { "(?:" },
+            )
         });
-        StatsTag { tag_name: format!("{prefix}.{wanted}"), fixed_value: String::new(), regex }
+        StatsTag {
+            tag_name: format!("{prefix}.{wanted}"),
+            fixed_value: String::new(),
+            regex,
+        }
     })
 }
 

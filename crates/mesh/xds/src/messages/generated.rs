@@ -1166,12 +1166,24 @@ pub enum SanType {
     OtherName = 5,
 }
 super::packed!(Cluster, "envoy.config.cluster.v3.Cluster");
-super::packed!(Aggregate, "envoy.extensions.clusters.aggregate.v3.ClusterConfig");
-super::packed!(UpstreamHttp, "envoy.extensions.upstreams.http.v3.HttpProtocolOptions");
+super::packed!(
+    Aggregate,
+    "envoy.extensions.clusters.aggregate.v3.ClusterConfig"
+);
+super::packed!(
+    UpstreamHttp,
+    "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+);
 super::packed!(Assignment, "envoy.config.endpoint.v3.ClusterLoadAssignment");
 super::packed!(Listener, "envoy.config.listener.v3.Listener");
-super::packed!(TlsInspector, "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector");
-super::packed!(TcpProxy, "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy");
+super::packed!(
+    TlsInspector,
+    "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector"
+);
+super::packed!(
+    TcpProxy,
+    "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy"
+);
 super::packed!(
     ConnectionLimit,
     "envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit"
@@ -1181,10 +1193,22 @@ super::packed!(
     "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
 );
 super::packed!(Router, "envoy.extensions.filters.http.router.v3.Router");
-super::packed!(GrpcStats, "envoy.extensions.filters.http.grpc_stats.v3.FilterConfig");
-super::packed!(FileLog, "envoy.extensions.access_loggers.file.v3.FileAccessLog");
-super::packed!(StdoutLog, "envoy.extensions.access_loggers.stream.v3.StdoutAccessLog");
-super::packed!(StderrLog, "envoy.extensions.access_loggers.stream.v3.StderrAccessLog");
+super::packed!(
+    GrpcStats,
+    "envoy.extensions.filters.http.grpc_stats.v3.FilterConfig"
+);
+super::packed!(
+    FileLog,
+    "envoy.extensions.access_loggers.file.v3.FileAccessLog"
+);
+super::packed!(
+    StdoutLog,
+    "envoy.extensions.access_loggers.stream.v3.StdoutAccessLog"
+);
+super::packed!(
+    StderrLog,
+    "envoy.extensions.access_loggers.stream.v3.StderrAccessLog"
+);
 super::packed!(RouteTable, "envoy.config.route.v3.RouteConfiguration");
 super::packed!(
     PreviousHosts,
@@ -1192,7 +1216,16 @@ super::packed!(
 );
 super::packed!(NetworkRbac, "envoy.extensions.filters.network.rbac.v3.RBAC");
 super::packed!(HttpRbac, "envoy.extensions.filters.http.rbac.v3.RBAC");
-super::packed!(RouteRbac, "envoy.extensions.filters.http.rbac.v3.RBACPerRoute");
+super::packed!(
+    RouteRbac,
+    "envoy.extensions.filters.http.rbac.v3.RBACPerRoute"
+);
 super::packed!(Secret, "envoy.extensions.transport_sockets.tls.v3.Secret");
-super::packed!(UpstreamTls, "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext");
-super::packed!(DownstreamTls, "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext");
+super::packed!(
+    UpstreamTls,
+    "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext"
+);
+super::packed!(
+    DownstreamTls,
+    "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext"
+);

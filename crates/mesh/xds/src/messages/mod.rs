@@ -29,7 +29,10 @@ macro_rules! packed {
 
             pub fn packed(&self) -> Any {
                 let value = prost::Message::encode_to_vec(self).into();
-                Any { type_url: Self::TYPE_URL.to_owned(), value }
+                Any {
+                    type_url: Self::TYPE_URL.to_owned(),
+                    value,
+                }
             }
         }
     };
@@ -38,7 +41,10 @@ use packed;
 
 /// The stream on which the client already is.
 pub(crate) fn ads() -> ConfigSource {
-    message!(ConfigSource { ads: Ads {}, resource_api_version: ApiVersion::V3 })
+    message!(ConfigSource {
+        ads: Ads {},
+        resource_api_version: ApiVersion::V3
+    })
 }
 
 /// None unless it is positive. Envoy rejects centuries, so it is at most ten years.
@@ -64,10 +70,17 @@ pub(crate) fn split_address(text: &str) -> (&str, u16) {
 
 pub(crate) fn address(text: &str) -> Address {
     let (address, port_value) = split_address(text);
-    message!(Address { socket_address: message!(SocketAddress { address, port_value }) })
+    message!(Address {
+        socket_address: message!(SocketAddress {
+            address,
+            port_value
+        })
+    })
 }
 
 /// It must match the whole string.
 pub(crate) fn regex(regex: String) -> StringMatcher {
-    message!(StringMatcher { safe_regex: RegexMatcher { regex } })
+    message!(StringMatcher {
+        safe_regex: RegexMatcher { regex }
+    })
 }

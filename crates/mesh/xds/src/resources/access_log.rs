@@ -13,7 +13,10 @@ const HEADER_FIELDS: [(&str, &str); 7] = [
     ("user_agent", "%REQ(USER-AGENT)%"),
     ("request_id", "%REQ(X-REQUEST-ID)%"),
     ("x_forwarded_for", "%REQ(X-FORWARDED-FOR)%"),
-    ("upstream_service_time", "%RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)%"),
+    (
+        "upstream_service_time",
+        "%RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)%",
+    ),
 ];
 /// Each of these has the value of Envoy's variable with its name.
 const VARIABLE_FIELDS: &str = "start_time duration protocol route_name bytes_received bytes_sent \
@@ -30,7 +33,9 @@ pub(super) fn of(plan: &Plan) -> Vec<AccessLog> {
             message!(LogFormat { json_format })
         }
         line => message!(LogFormat {
-            text_format_source: message!(DataSource { inline_string: format!("{line}\n") })
+            text_format_source: message!(DataSource {
+                inline_string: format!("{line}\n")
+            })
         }),
     };
     let typed_config = match &plan.access_log {
@@ -39,32 +44,54 @@ pub(super) fn of(plan: &Plan) -> Vec<AccessLog> {
         LogSink::Stderr => message!(StderrLog { log_format }).packed(),
         LogSink::File(path) => message!(FileLog { path, log_format }).packed(),
     };
-    vec![message!(AccessLog { name: "access_log", typed_config })]
+    vec![message!(AccessLog {
+        name: "access_log",
+        typed_config
+    })]
 }
 
 fn default_format() -> Struct {
     let field = |key: &str, string_value: &str| -> StructField {
-        message!(StructField { key, value: message!(StructValue { string_value }) })
+        message!(StructField {
+            key,
+            value: message!(StructValue { string_value })
+        })
     };
     let of_headers = HEADER_FIELDS.iter().map(|(name, value)| field(name, value));
-    let of_variables =
-        VARIABLE_FIELDS.split(' ').map(|name| field(name, &format!("%{}%", name.to_uppercase())));
-    Struct { fields: of_headers.chain(of_variables).collect() }
+    let of_variables = VARIABLE_FIELDS
+        .split(' ')
+        .map(|name| field(name, &format!("%{}%", name.to_uppercase())));
+    Struct {
+        fields: of_headers.chain(of_variables).collect(),
+    }
 }
 
 /// A user's format is JSON of any form.
 fn object(fields: &Map<String, Value>) -> Struct {
-    let fields = fields.iter().map(|(key, json)| message!(StructField { key, value: value(json) }));
-    Struct { fields: fields.collect() }
+    let fields = fields.iter().map(|(key, json)| {
+        message!(StructField {
+            key,
+            value: value(json)
+        })
+    });
+    Struct {
+        fields: fields.collect(),
+    }
 }
 
 fn value(json: &Value) -> StructValue {
     match json {
-        Value::Object(fields) => message!(StructValue { struct_value: object(fields) }),
+        Value::Object(fields) => message!(StructValue {
+            struct_value: object(fields)
+        }),
         Value::Array(all) => message!(StructValue {
-            list_value: ListValue { values: all.iter().map(value).collect() }
+            list_value: ListValue {
+                values: all.iter().map(value).collect()
+            }
         }),
         Value::String(text) => message!(StructValue { string_value: text }),
-        other => message!(StructValue { string_value: other.to_string() }),
+        other => message!(StructValue {
+            string_value: other.to_string()
+        }),
     }
 }

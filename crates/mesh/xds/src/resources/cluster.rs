@@ -38,15 +38,23 @@ pub(super) fn for_envoy(
         Some(BalancingPolicy::Maglev) => cluster.set_lb_policy(LbPolicy::Maglev),
         Some(BalancingPolicy::Random) => cluster.set_lb_policy(LbPolicy::Random),
         Some(BalancingPolicy::LeastRequest) => {
-            let choices = target.balancing.least_request.clone().unwrap_or_default().choice_count;
+            let choices = target
+                .balancing
+                .least_request
+                .clone()
+                .unwrap_or_default()
+                .choice_count;
             cluster.set_lb_policy(LbPolicy::LeastRequest);
-            cluster.least_request_lb_config =
-                Some(message!(LeastRequest { choice_count: choices.max(2) }));
+            cluster.least_request_lb_config = Some(message!(LeastRequest {
+                choice_count: choices.max(2)
+            }));
         }
         Some(BalancingPolicy::RoundRobin | BalancingPolicy::RingHash) | None => {}
     }
     if target.is_http2 || reuse_time.is_some() {
-        cluster.typed_extension_protocol_options.push(http_options(target, reuse_time));
+        cluster
+            .typed_extension_protocol_options
+            .push(http_options(target, reuse_time));
     }
     cluster.outlier_detection = (!is_local).then(|| outlier_detection(&target.passive_check));
     cluster
@@ -54,14 +62,27 @@ pub(super) fn for_envoy(
 
 fn http_options(target: &Target, reuse_time: Option<Duration>) -> ProtocolOption {
     let explicit_http_config = if target.is_http2 {
-        message!(ExplicitHttp { http2_protocol_options: Http2Options {} })
+        message!(ExplicitHttp {
+            http2_protocol_options: Http2Options {}
+        })
     } else {
-        message!(ExplicitHttp { http_protocol_options: Http1Options {} })
+        message!(ExplicitHttp {
+            http_protocol_options: Http1Options {}
+        })
     };
-    let common_http_protocol_options =
-        reuse_time.map(|time| message!(HttpOptions { max_connection_duration: time }));
-    let options = message!(UpstreamHttp { explicit_http_config, common_http_protocol_options });
-    message!(ProtocolOption { key: HTTP_OPTIONS, value: options.packed() })
+    let common_http_protocol_options = reuse_time.map(|time| {
+        message!(HttpOptions {
+            max_connection_duration: time
+        })
+    });
+    let options = message!(UpstreamHttp {
+        explicit_http_config,
+        common_http_protocol_options
+    });
+    message!(ProtocolOption {
+        key: HTTP_OPTIONS,
+        value: options.packed()
+    })
 }
 
 /// For the calls that a proxy has taken from others. No setting reaches such a cluster, and the
@@ -80,10 +101,18 @@ pub(super) fn without_limits() -> CircuitBreakers {
 pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cluster {
     let mut cluster = discovered(name, target);
     // By default, gRPC fails all calls beyond 1,024. With a plain address it has no limit.
-    let unlimited = message!(Thresholds { max_requests: UNLIMITED });
-    cluster.circuit_breakers = Some(CircuitBreakers { thresholds: vec![unlimited] });
+    let unlimited = message!(Thresholds {
+        max_requests: UNLIMITED
+    });
+    cluster.circuit_breakers = Some(CircuitBreakers {
+        thresholds: vec![unlimited],
+    });
     if !endpoints.is_empty() && !endpoints.hosts().any(is_ip) {
-        list_instances(&mut cluster, DiscoveryType::LogicalDns, &endpoints.only_first());
+        list_instances(
+            &mut cluster,
+            DiscoveryType::LogicalDns,
+            &endpoints.only_first(),
+        );
     }
     cluster
 }
@@ -93,14 +122,21 @@ pub(super) fn failover(name: &str, clusters: Vec<String>) -> Cluster {
     let typed_config = Aggregate { clusters }.packed();
     message!(Cluster {
         name,
-        cluster_type: message!(CustomCluster { name: "envoy.clusters.aggregate", typed_config }),
+        cluster_type: message!(CustomCluster {
+            name: "envoy.clusters.aggregate",
+            typed_config
+        }),
         lb_policy: LbPolicy::ClusterProvided,
         circuit_breakers: circuit_breakers(&UpstreamLimits::default()),
     })
 }
 
 fn discovered(name: &str, target: &Target) -> Cluster {
-    let ring = target.balancing.ring_hash.as_ref().filter(|sizes| sizes.is_set());
+    let ring = target
+        .balancing
+        .ring_hash
+        .as_ref()
+        .filter(|sizes| sizes.is_set());
     message!(Cluster {
         name,
         r#type: DiscoveryType::Eds,
@@ -117,11 +153,19 @@ fn discovered(name: &str, target: &Target) -> Cluster {
 }
 
 fn ring_sizes(sizes: &RingHashSizes) -> RingHash {
-    let size =
-        |given: u32, default| if given > 0 { RING_SIZE_MAX.min(given.into()) } else { default };
+    let size = |given: u32, default| {
+        if given > 0 {
+            RING_SIZE_MAX.min(given.into())
+        } else {
+            default
+        }
+    };
     let maximum_ring_size = size(sizes.maximum, RING_SIZE_MAX);
     let minimum_ring_size = size(sizes.minimum, RING_SIZE).min(maximum_ring_size);
-    message!(RingHash { minimum_ring_size, maximum_ring_size })
+    message!(RingHash {
+        minimum_ring_size,
+        maximum_ring_size
+    })
 }
 
 fn list_instances(cluster: &mut Cluster, kind: DiscoveryType, endpoints: &Endpoints) {
@@ -140,7 +184,9 @@ fn circuit_breakers(limits: &UpstreamLimits) -> CircuitBreakers {
         max_requests: limit(limits.max_concurrent_requests),
         max_retries: CONCURRENT_RETRIES_MAX,
     });
-    CircuitBreakers { thresholds: vec![thresholds] }
+    CircuitBreakers {
+        thresholds: vec![thresholds],
+    }
 }
 
 fn outlier_detection(check: &PassiveHealthCheck) -> OutlierDetection {

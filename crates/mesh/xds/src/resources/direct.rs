@@ -15,12 +15,28 @@ pub struct DirectClient {
 }
 
 pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapshot {
-    let Some(plan) = &inputs.plan else { return Snapshot::loading() };
+    let Some(plan) = &inputs.plan else {
+        return Snapshot::loading();
+    };
     let mut snapshot = Snapshot::default();
-    let Some(direct) = &plan.direct else { return snapshot };
-    let targets = Vec::from_iter(direct.own_targets.iter().filter_map(|at| plan.targets.get(*at)));
-    let pools = Vec::from_iter(targets.iter().filter_map(|target| inputs.pool(&target.source)));
-    let Some(first) = targets.first().filter(|first| inputs.pool(&first.source).is_some()) else {
+    let Some(direct) = &plan.direct else {
+        return snapshot;
+    };
+    let targets = Vec::from_iter(
+        direct
+            .own_targets
+            .iter()
+            .filter_map(|at| plan.targets.get(*at)),
+    );
+    let pools = Vec::from_iter(
+        targets
+            .iter()
+            .filter_map(|target| inputs.pool(&target.source)),
+    );
+    let Some(first) = targets
+        .first()
+        .filter(|first| inputs.pool(&first.source).is_some())
+    else {
         return Snapshot::loading();
     };
     let mut endpoints = Endpoints::of_direct(&pools, &client.zone);
@@ -36,16 +52,37 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
     if client.is_grpc && first.balancing.uses_hash() {
         join_localities(&mut assignment);
     }
-    snapshot.add(name, Resource { is_placeholder, ..assignment.packed().into() });
+    snapshot.add(
+        name,
+        Resource {
+            is_placeholder,
+            ..assignment.packed().into()
+        },
+    );
     let (mut table, clusters) = route::table(name, &direct.routes, plan, &mut |split| {
-        Some(plan.targets.get(*split.targets.first()?)?.server_name.clone())
+        Some(
+            plan.targets
+                .get(*split.targets.first()?)?
+                .server_name
+                .clone(),
+        )
     });
     if client.is_grpc {
         route::adapt_to_grpc(&mut table);
-        let api_listener =
-            message!(ApiListener { api_listener: listener::http_manager(name, name).packed() });
-        snapshot.add(name, message!(Listener { name, api_listener }).packed().into());
+        let api_listener = message!(ApiListener {
+            api_listener: listener::http_manager(name, name).packed()
+        });
+        snapshot.add(
+            name,
+            message!(Listener { name, api_listener }).packed().into(),
+        );
     }
-    snapshot.add(name, Resource { clusters, ..table.packed().into() });
+    snapshot.add(
+        name,
+        Resource {
+            clusters,
+            ..table.packed().into()
+        },
+    );
     snapshot
 }

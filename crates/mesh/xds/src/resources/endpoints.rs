@@ -34,14 +34,22 @@ impl Endpoints {
     pub fn fixed(address: &str) -> Endpoints {
         let address = address.replace("localhost:", "127.0.0.1:");
         let has_port = split_address(&address).1 > 0;
-        Endpoints(Vec::from_iter(
-            has_port.then(|| (Rank::default(), Instance { address, ..Instance::default() })),
-        ))
+        Endpoints(Vec::from_iter(has_port.then(|| {
+            (
+                Rank::default(),
+                Instance {
+                    address,
+                    ..Instance::default()
+                },
+            )
+        })))
     }
 
     pub fn of_proxy(pool: Option<&Pool>) -> Endpoints {
         let mut all = Endpoints::of_direct(pool.as_slice(), "");
-        all.0.iter_mut().for_each(|(rank, _)| rank.is_degraded = rank.is_agent_away);
+        all.0
+            .iter_mut()
+            .for_each(|(rank, _)| rank.is_degraded = rank.is_agent_away);
         all
     }
 
@@ -75,7 +83,9 @@ impl Endpoints {
     }
 
     pub fn hosts(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|(_, instance)| split_address(&instance.address).0)
+        self.0
+            .iter()
+            .map(|(_, instance)| split_address(&instance.address).0)
     }
 
     pub fn has_host_names(&self) -> bool {
@@ -83,7 +93,8 @@ impl Endpoints {
     }
 
     pub fn drop_host_names(&mut self) {
-        self.0.retain(|(_, instance)| is_ip(split_address(&instance.address).0));
+        self.0
+            .retain(|(_, instance)| is_ip(split_address(&instance.address).0));
     }
 
     pub fn only_first(&self) -> Endpoints {
@@ -97,31 +108,50 @@ impl Endpoints {
             let mut groups = SortedMap::<_, Vec<_>>::new();
             for (rank, instance) in equals {
                 let weight = instance.weight.clamp(1, WEIGHT_MAX);
-                let health_status =
-                    if rank.is_degraded { HealthStatus::Degraded } else { HealthStatus::Healthy };
-                let endpoint = message!(Endpoint { address: address(&instance.address) });
-                let group = groups.entry((&instance.region, &instance.zone, weight)).or_default();
+                let health_status = if rank.is_degraded {
+                    HealthStatus::Degraded
+                } else {
+                    HealthStatus::Healthy
+                };
+                let endpoint = message!(Endpoint {
+                    address: address(&instance.address)
+                });
+                let group = groups
+                    .entry((&instance.region, &instance.zone, weight))
+                    .or_default();
                 group.push(message!(LbEndpoint {
                     endpoint,
                     health_status,
                     load_balancing_weight: weight
                 }));
             }
-            endpoints.extend(groups.into_iter().map(|((region, zone, weight), lb_endpoints)| {
-                message!(EndpointGroup {
-                    locality: message!(Locality {
-                        region,
-                        zone,
-                        sub_zone: format!("weight-{weight}")
+            endpoints.extend(
+                groups
+                    .into_iter()
+                    .map(|((region, zone, weight), lb_endpoints)| {
+                        message!(EndpointGroup {
+                            locality: message!(Locality {
+                                region,
+                                zone,
+                                sub_zone: format!("weight-{weight}")
+                            }),
+                            load_balancing_weight: count(
+                                u64::from(weight) * lb_endpoints.len() as u64
+                            ),
+                            lb_endpoints,
+                            priority,
+                        })
                     }),
-                    load_balancing_weight: count(u64::from(weight) * lb_endpoints.len() as u64),
-                    lb_endpoints,
-                    priority,
-                })
-            }));
+            );
         }
-        let policy = message!(AssignmentPolicy { overprovisioning_factor: OVERPROVISIONING });
-        message!(Assignment { cluster_name, endpoints, policy })
+        let policy = message!(AssignmentPolicy {
+            overprovisioning_factor: OVERPROVISIONING
+        });
+        message!(Assignment {
+            cluster_name,
+            endpoints,
+            policy
+        })
     }
 }
 
@@ -136,8 +166,9 @@ pub(super) fn join_localities(assignment: &mut Assignment) {
         is_equal
     });
     for group in &mut assignment.endpoints {
-        group.locality =
-            Some(message!(Locality { sub_zone: format!("priority-{}", group.priority) }));
+        group.locality = Some(message!(Locality {
+            sub_zone: format!("priority-{}", group.priority)
+        }));
         group.load_balancing_weight = count(1);
     }
 }
@@ -169,8 +200,17 @@ mod tests {
         let mut pool = Pool::default();
         pool.selection = pool.selection.update(instances, Duration::ZERO);
         let endpoints = Endpoints::of_proxy(Some(&pool));
-        assert_eq!(endpoints.hosts().collect::<Vec<_>>(), ["normal", "weightless", "drained"]);
+        assert_eq!(
+            endpoints.hosts().collect::<Vec<_>>(),
+            ["normal", "weightless", "drained"]
+        );
         let groups = endpoints.assignment("db").endpoints;
-        assert_eq!(groups.iter().map(|group| group.priority).collect::<Vec<_>>(), [0, 1, 2]);
+        assert_eq!(
+            groups
+                .iter()
+                .map(|group| group.priority)
+                .collect::<Vec<_>>(),
+            [0, 1, 2]
+        );
     }
 }

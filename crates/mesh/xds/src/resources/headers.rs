@@ -19,10 +19,18 @@ impl HeaderChanges {
     pub fn of<'a>(layers: impl Iterator<Item = &'a HeaderEdits>) -> HeaderChanges {
         let mut all = HeaderChanges::default();
         for edits in layers {
-            let removed = edits.set.keys().chain(&edits.remove).map(|name| name.to_lowercase());
+            let removed = edits
+                .set
+                .keys()
+                .chain(&edits.remove)
+                .map(|name| name.to_lowercase());
             for name in removed.filter(|name| is_plain(name)) {
-                all.added
-                    .retain(|added| added.header.as_ref().is_some_and(|header| header.key != name));
+                all.added.retain(|added| {
+                    added
+                        .header
+                        .as_ref()
+                        .is_some_and(|header| header.key != name)
+                });
                 all.removed.push(name);
             }
             for (name, value) in edits.set.iter().chain(&edits.add) {
@@ -51,5 +59,7 @@ impl HeaderChanges {
 /// Envoy rejects all routes if one changes any other header.
 fn is_plain(name: &str) -> bool {
     !["", "host"].contains(&name)
-        && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':')
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && byte != b':')
 }

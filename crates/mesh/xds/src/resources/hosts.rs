@@ -21,7 +21,11 @@ pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
     }
     let mut hosts = Vec::<VirtualHost>::new();
     for (pattern, route) in routes {
-        let name = if pattern.is_empty() { ANY_HOST } else { pattern };
+        let name = if pattern.is_empty() {
+            ANY_HOST
+        } else {
+            pattern
+        };
         match hosts.iter_mut().find(|host| host.name == name) {
             Some(host) => host.routes.push(route),
             None => hosts.push(message!(VirtualHost {
@@ -32,10 +36,14 @@ pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
         }
     }
     let names = Vec::from_iter(hosts.iter().map(|host| host.name.clone()));
-    for host in hosts.iter_mut().filter(|host| !host.name.ends_with(['*', '.'])) {
+    for host in hosts
+        .iter_mut()
+        .filter(|host| !host.name.ends_with(['*', '.']))
+    {
         // Envoy rejects a table that has a name twice.
         let with_dot = format!("{}.", host.name);
-        host.domains.extend((!names.contains(&with_dot)).then_some(with_dot));
+        host.domains
+            .extend((!names.contains(&with_dot)).then_some(with_dot));
     }
     hosts
 }
@@ -44,7 +52,10 @@ fn with_host_condition((pattern, mut route): (&str, Route)) -> Route {
     let literal = Vec::from_iter(pattern.splitn(2, '*').map(escape)).join(".*");
     let string_match = regex(format!(r"(?i:{literal})\.*(?::[0-9]*)?"));
     if let Some(condition) = route.r#match.as_mut().filter(|_| !pattern.is_empty()) {
-        condition.headers.push(message!(HeaderMatcher { name: ":authority", string_match }));
+        condition.headers.push(message!(HeaderMatcher {
+            name: ":authority",
+            string_match
+        }));
     }
     route
 }
@@ -55,8 +66,15 @@ mod tests {
     use crate::messages::RouteMatch;
 
     fn hosts_of(patterns: &[&str]) -> Vec<VirtualHost> {
-        let route = message!(Route { r#match: RouteMatch::default() });
-        virtual_hosts(patterns.iter().map(|pattern| (*pattern, route.clone())).collect())
+        let route = message!(Route {
+            r#match: RouteMatch::default()
+        });
+        virtual_hosts(
+            patterns
+                .iter()
+                .map(|pattern| (*pattern, route.clone()))
+                .collect(),
+        )
     }
 
     #[test]
@@ -70,12 +88,22 @@ mod tests {
     fn with_a_port_in_one_pattern_all_match_as_in_the_built_in_proxy() {
         let patterns = ["a.b:81", "a.b", "*.b", "*.b:81", "a.ingress.*", "*"];
         for (pattern, route) in patterns.iter().zip(&hosts_of(&patterns)[0].routes) {
-            let matcher = route.r#match.as_ref().unwrap().headers[0].string_match.as_ref().unwrap();
+            let matcher = route.r#match.as_ref().unwrap().headers[0]
+                .string_match
+                .as_ref()
+                .unwrap();
             let text = &matcher.safe_regex.as_ref().unwrap().regex;
             let whole = regex::Regex::new(&format!("^(?:{text})$")).unwrap();
-            for host in
-                ["a.b", "A.B.:81", "a.b:81", "x.b:80", "x.b:81", "b", "a.ingress.c:1", "axb"]
-            {
+            for host in [
+                "a.b",
+                "A.B.:81",
+                "a.b:81",
+                "x.b:80",
+                "x.b:81",
+                "b",
+                "a.ingress.c:1",
+                "axb",
+            ] {
                 let expected = tribune_balancer_core::matcher::host::matches(pattern, host);
                 assert_eq!(whole.is_match(host), expected, "{pattern} {host}");
             }

@@ -27,7 +27,9 @@ pub(super) struct Lifetimes {
 impl Lifetimes {
     pub fn new(certificate_life: Option<Duration>) -> Lifetimes {
         let life = certificate_life.unwrap_or(DEFAULT_CERTIFICATE_LIFE);
-        Lifetimes { certificate_life: life.max(CERTIFICATE_LIFE_MIN) }
+        Lifetimes {
+            certificate_life: life.max(CERTIFICATE_LIFE_MIN),
+        }
     }
 
     /// How long an HTTP connection takes new requests.
@@ -70,19 +72,45 @@ mod tests {
 
     /// The resources of a proxy with one listener, whose certificates last for twenty hours.
     fn snapshot(role: Role, protocol: Protocol) -> Snapshot {
-        let splits = vec![Split { weight: 1, targets: vec![0], ..Split::default() }];
-        let routes = vec![Route { splits, ..Route::default() }];
-        let sites = vec![Site { protocol, routes, ..Site::default() }];
-        let source = Source { kind: SourceKind::Mesh, ..Source::default() };
+        let splits = vec![Split {
+            weight: 1,
+            targets: vec![0],
+            ..Split::default()
+        }];
+        let routes = vec![Route {
+            splits,
+            ..Route::default()
+        }];
+        let sites = vec![Site {
+            protocol,
+            routes,
+            ..Site::default()
+        }];
+        let source = Source {
+            kind: SourceKind::Mesh,
+            ..Source::default()
+        };
         let plan = Plan {
-            listeners: vec![plan::Listener { role, sites, ..plan::Listener::default() }],
-            targets: vec![Target { source, ..Target::default() }],
+            listeners: vec![plan::Listener {
+                role,
+                sites,
+                ..plan::Listener::default()
+            }],
+            targets: vec![Target {
+                source,
+                ..Target::default()
+            }],
             identities: vec!["web".to_owned()],
             ..Plan::default()
         };
         let mut inputs = Inputs::new(false);
         inputs.set_certificate_life(Duration::from_secs(20 * 3600));
-        inputs.take(Update::Revoked { trust_domain: "a.consul".to_owned() }, Duration::ZERO);
+        inputs.take(
+            Update::Revoked {
+                trust_domain: "a.consul".to_owned(),
+            },
+            Duration::ZERO,
+        );
         inputs.take(Update::Plan(plan.into()), Duration::ZERO);
         of_proxy(&inputs)
     }
@@ -92,12 +120,25 @@ mod tests {
     }
 
     fn first<T: Message + Default>(snapshot: &Snapshot, kind: ResourceType) -> T {
-        unpack(snapshot.of(kind).values().next().map(|resource| &resource.body))
+        unpack(
+            snapshot
+                .of(kind)
+                .values()
+                .next()
+                .map(|resource| &resource.body),
+        )
     }
 
     fn last_filter<T: Message + Default>(snapshot: &Snapshot) -> T {
         let listener: Listener = first(snapshot, ResourceType::Listeners);
-        unpack(listener.filter_chains[0].filters.last().unwrap().typed_config.as_ref())
+        unpack(
+            listener.filter_chains[0]
+                .filters
+                .last()
+                .unwrap()
+                .typed_config
+                .as_ref(),
+        )
     }
 
     fn hours(limit: Option<messages::Duration>) -> Option<i64> {

@@ -44,8 +44,15 @@ impl Listeners<'_> {
         }
         if !self.access_log.is_empty() {
             // Envoy may be unable to open the file.
-            let without_log = Listeners { access_log: &[], ..*self };
-            listener.fallback = Some(without_log.build(&name, planned, snapshot, add_split).into());
+            let without_log = Listeners {
+                access_log: &[],
+                ..*self
+            };
+            listener.fallback = Some(
+                without_log
+                    .build(&name, planned, snapshot, add_split)
+                    .into(),
+            );
         }
         snapshot.add(&name, listener);
     }
@@ -58,7 +65,10 @@ impl Listeners<'_> {
         snapshot: &mut Snapshot,
         add_split: AddSplit<'_>,
     ) -> Resource {
-        let is_outbound = matches!(planned.role, Role::Upstream | Role::Ingress | Role::TlsIngress);
+        let is_outbound = matches!(
+            planned.role,
+            Role::Upstream | Role::Ingress | Role::TlsIngress
+        );
         let mut listener = message!(Listener {
             name,
             address: address(&planned.address.replace("localhost:", "127.0.0.1:")),
@@ -68,10 +78,16 @@ impl Listeners<'_> {
                 TrafficDirection::Inbound
             },
         });
-        if let Some(socket) = listener.address.as_mut().and_then(|own| own.socket_address.as_mut())
+        if let Some(socket) = listener
+            .address
+            .as_mut()
+            .and_then(|own| own.socket_address.as_mut())
         {
-            socket.ipv4_compat =
-                self.plan.envoy.addresses_for_both_families.contains(&planned.address);
+            socket.ipv4_compat = self
+                .plan
+                .envoy
+                .addresses_for_both_families
+                .contains(&planned.address);
         }
         // Otherwise two sidecars could share a port, and calls would get either identity.
         listener.enable_reuse_port = (planned.role == Role::Upstream).then_some(false);
@@ -98,24 +114,36 @@ impl Listeners<'_> {
                 };
                 self.tcp_filters(planned, site, clusters.push_mut(cluster))
             };
-            listener.filter_chains.push(self.chain(planned, site, filters));
+            listener
+                .filter_chains
+                .push(self.chain(planned, site, filters));
         }
         listener.filter_chains.extend(of_trusted);
         if is_terminating(planned) {
-            let (name, typed_config) =
-                ("envoy.filters.listener.tls_inspector", TlsInspector {}.packed());
-            listener.listener_filters.push(message!(ListenerFilter { name, typed_config }));
+            let (name, typed_config) = (
+                "envoy.filters.listener.tls_inspector",
+                TlsInspector {}.packed(),
+            );
+            listener
+                .listener_filters
+                .push(message!(ListenerFilter { name, typed_config }));
         }
         listener.default_filter_chain = match listener.filter_chains.first() {
             // The port must be open for its health check. A chain without filters hangs up.
             None => Some(FilterChain::default()),
             // A caller that names nothing reaches the only service there is.
             Some(first) if is_terminating(planned) && self.plan.identities.len() == 1 => {
-                Some(FilterChain { filter_chain_match: None, ..first.clone() })
+                Some(FilterChain {
+                    filter_chain_match: None,
+                    ..first.clone()
+                })
             }
             Some(_) => None,
         };
-        Resource { clusters, ..listener.packed().into() }
+        Resource {
+            clusters,
+            ..listener.packed().into()
+        }
     }
 
     fn chain(&self, planned: &Listener, site: &Site, mut filters: Vec<Filter>) -> FilterChain {
@@ -127,13 +155,19 @@ impl Listeners<'_> {
             filters.insert(0, filter("connection_limit", limit.packed()));
         }
         let filter_chain_match = if planned.role == Role::ExposedCheck {
-            Some(message!(ChainMatch { source_type: ConnectionSourceType::SameIpOrLoopback }))
+            Some(message!(ChainMatch {
+                source_type: ConnectionSourceType::SameIpOrLoopback
+            }))
         } else {
             let server_names = [format!("{}{}", site.server_name, self.trust_domain)];
             is_terminating(planned).then(|| message!(ChainMatch { server_names }))
         };
         let transport_socket = tls::of_listener(planned, site, self.trust_domain);
-        FilterChain { filter_chain_match, filters, transport_socket }
+        FilterChain {
+            filter_chain_match,
+            filters,
+            transport_socket,
+        }
     }
 
     /// With one trusted hop, Envoy keeps `X-Forwarded-Proto`, and takes the client's address from
@@ -151,14 +185,25 @@ impl Listeners<'_> {
         }
         let range = |network: IpNet| {
             let prefix_len = u32::from(network.prefix_len());
-            message!(CidrRange { address_prefix: network.addr().to_string(), prefix_len })
+            message!(CidrRange {
+                address_prefix: network.addr().to_string(),
+                prefix_len
+            })
         };
         let source_prefix_ranges = Vec::from_iter(networks.into_iter().map(range));
-        let manager = HttpManager { xff_num_trusted_hops: 1, ..manager.clone() };
-        let chain =
-            self.chain(planned, site, vec![filter("http_connection_manager", manager.packed())]);
+        let manager = HttpManager {
+            xff_num_trusted_hops: 1,
+            ..manager.clone()
+        };
+        let chain = self.chain(
+            planned,
+            site,
+            vec![filter("http_connection_manager", manager.packed())],
+        );
         Some(FilterChain {
-            filter_chain_match: Some(message!(ChainMatch { source_prefix_ranges })),
+            filter_chain_match: Some(message!(ChainMatch {
+                source_prefix_ranges
+            })),
             ..chain
         })
     }
@@ -179,9 +224,19 @@ impl Listeners<'_> {
         });
         let intentions = (planned.role == Role::Inbound).then(|| {
             let rules = rbac::rules(site, self.trust_domain);
-            filter("rbac", message!(NetworkRbac { rules, stat_prefix: "connect_authz" }).packed())
+            filter(
+                "rbac",
+                message!(NetworkRbac {
+                    rules,
+                    stat_prefix: "connect_authz"
+                })
+                .packed(),
+            )
         });
-        intentions.into_iter().chain([filter("tcp_proxy", proxy.packed())]).collect()
+        intentions
+            .into_iter()
+            .chain([filter("tcp_proxy", proxy.packed())])
+            .collect()
     }
 
     /// The client's address is all that can be hashed of a TCP connection.
@@ -191,7 +246,9 @@ impl Listeners<'_> {
         if targets.all(|target| target.balancing.hash_policies.is_empty()) {
             return Vec::new();
         }
-        vec![message!(TcpHashPolicy { source_ip: TcpHashSource {} })]
+        vec![message!(TcpHashPolicy {
+            source_ip: TcpHashSource {}
+        })]
     }
 
     fn routes(
@@ -209,39 +266,70 @@ impl Listeners<'_> {
         }
         let guarded = |site: &Site| {
             let mut table = table.clone();
-            for host in table.virtual_hosts.iter_mut().filter(|_| role == Role::Inbound) {
-                let rbac = message!(HttpRbac { rules: rbac::rules(site, self.trust_domain) });
+            for host in table
+                .virtual_hosts
+                .iter_mut()
+                .filter(|_| role == Role::Inbound)
+            {
+                let rbac = message!(HttpRbac {
+                    rules: rbac::rules(site, self.trust_domain)
+                });
                 let value = message!(RouteRbac { rbac }).packed();
-                host.typed_per_filter_config.push(message!(FilterConfig { key: HTTP_RBAC, value }));
-                for action in host.routes.iter_mut().filter_map(|route| route.route.as_mut()) {
+                host.typed_per_filter_config.push(message!(FilterConfig {
+                    key: HTTP_RBAC,
+                    value
+                }));
+                for action in host
+                    .routes
+                    .iter_mut()
+                    .filter_map(|route| route.route.as_mut())
+                {
                     action.idle_timeout = self.local_idle_timeout(role);
                 }
             }
             Resource::from(table.packed())
         };
         let fallback = rbac::without_expressions(site).map(|safe| guarded(&safe).into());
-        Resource { clusters, fallback, ..guarded(site) }
+        Resource {
+            clusters,
+            fallback,
+            ..guarded(site)
+        }
     }
 
     /// 0 turns Envoy's default off.
     fn local_idle_timeout(&self, role: Role) -> Option<messages::Duration> {
-        let time_ms = self.plan.envoy.local_idle_timeout_ms.filter(|_| role == Role::Inbound)?;
+        let time_ms = self
+            .plan
+            .envoy
+            .local_idle_timeout_ms
+            .filter(|_| role == Role::Inbound)?;
         Some(duration(Duration::from_millis(time_ms).into()).unwrap_or_default())
     }
 
     fn manager(&self, planned: &Listener, site: &Site, routes: &str) -> HttpManager {
         let mut manager = HttpManager {
             access_log: self.access_log.to_vec(),
-            upgrade_configs: vec![message!(Upgrade { upgrade_type: "websocket" })],
+            upgrade_configs: vec![message!(Upgrade {
+                upgrade_type: "websocket"
+            })],
             // With a tracer in the bootstrap, Envoy continues traces and starts none.
-            tracing: Some(message!(Tracing { random_sampling: Percent {} })),
+            tracing: Some(message!(Tracing {
+                random_sampling: Percent {}
+            })),
             ..http_manager(&stat_prefix(planned, site), routes)
         };
         if site.protocol == Protocol::Grpc {
-            let typed_config = message!(GrpcStats { stats_for_all_methods: true }).packed();
+            let typed_config = message!(GrpcStats {
+                stats_for_all_methods: true
+            })
+            .packed();
             manager.http_filters.insert(
                 0,
-                message!(HttpFilter { name: "envoy.filters.http.grpc_stats", typed_config }),
+                message!(HttpFilter {
+                    name: "envoy.filters.http.grpc_stats",
+                    typed_config
+                }),
             );
         }
         match planned.role {
@@ -260,8 +348,17 @@ impl Listeners<'_> {
     /// Prepares the requests of other services for their intentions.
     fn guard(&self, manager: &mut HttpManager) {
         // This denies every request, unless the routes have other rules.
-        let typed_config = message!(HttpRbac { rules: Rbac::default() }).packed();
-        manager.http_filters.insert(0, message!(HttpFilter { name: HTTP_RBAC, typed_config }));
+        let typed_config = message!(HttpRbac {
+            rules: Rbac::default()
+        })
+        .packed();
+        manager.http_filters.insert(
+            0,
+            message!(HttpFilter {
+                name: HTTP_RBAC,
+                typed_config
+            }),
+        );
         if !self.plan.http.sanitizes_client_cert {
             manager.set_forward_client_cert_details(ForwardClientCertDetails::SanitizeSet);
             manager.set_current_client_cert_details = Some(CertDetails { uri: true });
@@ -277,8 +374,9 @@ impl Listeners<'_> {
             Some(UnderscoresAction::DropHeader) => HeadersWithUnderscoresAction::DropHeader,
             Some(UnderscoresAction::Allow) | None => HeadersWithUnderscoresAction::Allow,
         };
-        manager.common_http_protocol_options =
-            Some(message!(HttpOptions { headers_with_underscores_action }));
+        manager.common_http_protocol_options = Some(message!(HttpOptions {
+            headers_with_underscores_action
+        }));
     }
 }
 
@@ -299,16 +397,29 @@ pub(super) fn http_manager(stat_prefix: &str, route_config_name: &str) -> HttpMa
         name: "envoy.filters.http.router",
         typed_config: Router {}.packed()
     });
-    let rds = message!(Rds { config_source: ads(), route_config_name });
-    message!(HttpManager { stat_prefix, rds, http_filters: [router] })
+    let rds = message!(Rds {
+        config_source: ads(),
+        route_config_name
+    });
+    message!(HttpManager {
+        stat_prefix,
+        rds,
+        http_filters: [router]
+    })
 }
 
 fn filter(name: &str, typed_config: Any) -> Filter {
-    message!(Filter { name: format!("envoy.filters.network.{name}"), typed_config })
+    message!(Filter {
+        name: format!("envoy.filters.network.{name}"),
+        typed_config
+    })
 }
 
 fn is_terminating(listener: &Listener) -> bool {
-    listener.sites.iter().all(|site| !site.server_name.is_empty())
+    listener
+        .sites
+        .iter()
+        .all(|site| !site.server_name.is_empty())
 }
 
 /// The start of a listener's name.
@@ -319,25 +430,45 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let mut prefixes = Vec::from_iter(labels.map(|label| label + ":"));
     if plan.is_draining {
         // Only a sidecar has listeners that stay open, and it has an identity in such a plan.
-        prefixes.push(if plan.identities.is_empty() { String::new() } else { EXPOSED.to_owned() });
+        prefixes.push(if plan.identities.is_empty() {
+            String::new()
+        } else {
+            EXPOSED.to_owned()
+        });
     }
     prefixes
 }
 
 fn label(listener: &Listener) -> String {
-    match (listener.role, listener.sites.first().filter(|_| !is_terminating(listener))) {
+    match (
+        listener.role,
+        listener.sites.first().filter(|_| !is_terminating(listener)),
+    ) {
         (_, None) => "default".to_owned(),
         (Role::Inbound, _) => INBOUND.to_owned(),
         (Role::Upstream, Some(site)) => site.service.clone(),
         (Role::Ingress | Role::TlsIngress, Some(site)) => site.protocol.to_string(),
         (_, Some(site)) => {
-            let path = site.routes.first().map_or("", |route| &route.condition.path_exact);
-            format!("{EXPOSED}{}", path.replace(|sign: char| !sign.is_ascii_alphanumeric(), ""))
+            let path = site
+                .routes
+                .first()
+                .map_or("", |route| &route.condition.path_exact);
+            format!(
+                "{EXPOSED}{}",
+                path.replace(|sign: char| !sign.is_ascii_alphanumeric(), "")
+            )
         }
     }
 }
 
-fn stat_prefix(listener: &Listener, Site { service, datacenter, .. }: &Site) -> String {
+fn stat_prefix(
+    listener: &Listener,
+    Site {
+        service,
+        datacenter,
+        ..
+    }: &Site,
+) -> String {
     match listener.role {
         Role::Ingress | Role::TlsIngress => {
             format!("ingress_upstream_{}", split_address(&listener.address).1)

@@ -11,9 +11,18 @@ pub(super) fn text(condition: &TextCondition) -> Option<StringMatcher> {
     Some(match &condition.test {
         TextTest::Present => return None,
         TextTest::Exact(exact) => message!(StringMatcher { exact, ignore_case }),
-        TextTest::Prefix(prefix) => message!(StringMatcher { prefix, ignore_case }),
-        TextTest::Suffix(suffix) => message!(StringMatcher { suffix, ignore_case }),
-        TextTest::Contains(contains) => message!(StringMatcher { contains, ignore_case }),
+        TextTest::Prefix(prefix) => message!(StringMatcher {
+            prefix,
+            ignore_case
+        }),
+        TextTest::Suffix(suffix) => message!(StringMatcher {
+            suffix,
+            ignore_case
+        }),
+        TextTest::Contains(contains) => message!(StringMatcher {
+            contains,
+            ignore_case
+        }),
         TextTest::Regex(pattern) => regex(pattern.clone()),
     })
 }
@@ -30,7 +39,11 @@ pub(super) fn headers(condition: &RequestCondition) -> Vec<HeaderMatcher> {
         })
     };
     let methods = Vec::from_iter(condition.methods.iter().map(|method| escape(method))).join("|");
-    let method = (!methods.is_empty())
-        .then(|| message!(HeaderMatcher { name: ":method", string_match: regex(methods) }));
+    let method = (!methods.is_empty()).then(|| {
+        message!(HeaderMatcher {
+            name: ":method",
+            string_match: regex(methods)
+        })
+    });
     condition.headers.iter().map(header).chain(method).collect()
 }

@@ -26,10 +26,24 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
         tls::add_file_secrets(target, &mut snapshot);
     }
     let lifetimes = Lifetimes::new(inputs.certificate_life);
-    let clusters = Clusters { inputs, plan, trust_domain, lifetimes };
-    let listeners = Listeners { plan, trust_domain, lifetimes, access_log: &access_log::of(plan) };
+    let clusters = Clusters {
+        inputs,
+        plan,
+        trust_domain,
+        lifetimes,
+    };
+    let listeners = Listeners {
+        plan,
+        trust_domain,
+        lifetimes,
+        access_log: &access_log::of(plan),
+    };
     // The bootstrap has the listener for metrics, so that it works without the agent.
-    for listener in plan.listeners.iter().filter(|listener| listener.role != Role::Metrics) {
+    for listener in plan
+        .listeners
+        .iter()
+        .filter(|listener| listener.role != Role::Metrics)
+    {
         listeners.add(listener, &mut snapshot, &|site, split, snapshot| {
             clusters.add_split(split, listener, &site.server_name, snapshot)
         });
@@ -62,7 +76,10 @@ impl Clusters<'_> {
                 SourceKind::Address => format!("exposed_cluster_{}", split_address(&source.name).1),
                 SourceKind::Mesh => format!("{}{domain}", target.server_name),
                 SourceKind::PreparedQuery => {
-                    format!("{}.default.{}.query.{domain}", source.name, source.datacenter)
+                    format!(
+                        "{}.default.{}.query.{domain}",
+                        source.name, source.datacenter
+                    )
                 }
                 SourceKind::Catalog => format!("{server_name}{domain}"),
             };
@@ -71,10 +88,14 @@ impl Clusters<'_> {
         if members.len() < 2 {
             return members.pop();
         }
-        Some(add_cluster(snapshot, &failover_name(listener, &members)?, &|name| Resource {
-            clusters: members.clone(),
-            ..cluster::failover(name, members.clone()).packed().into()
-        }))
+        Some(add_cluster(
+            snapshot,
+            &failover_name(listener, &members)?,
+            &|name| Resource {
+                clusters: members.clone(),
+                ..cluster::failover(name, members.clone()).packed().into()
+            },
+        ))
     }
 
     fn add_target(&self, target: &Target, name: &str, snapshot: &mut Snapshot) -> String {
@@ -93,23 +114,37 @@ impl Clusters<'_> {
             _ => tls::to_outside(target),
         };
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
-        let reuse_time = transport_socket.is_some().then(|| self.lifetimes.for_new_requests());
+        let reuse_time = transport_socket
+            .is_some()
+            .then(|| self.lifetimes.for_new_requests());
         let name = add_cluster(snapshot, name, &|name| {
             let transport_socket = transport_socket.clone();
             let plain = cluster::for_envoy(name, target, &endpoints, reuse_time);
-            let mut cluster = Cluster { transport_socket, ..plain };
+            let mut cluster = Cluster {
+                transport_socket,
+                ..plain
+            };
             tls::verify_host_names(&mut cluster, target);
-            if matches!(target.source.kind, SourceKind::Address | SourceKind::Catalog) {
+            if matches!(
+                target.source.kind,
+                SourceKind::Address | SourceKind::Catalog
+            ) {
                 cluster.circuit_breakers = Some(cluster::without_limits());
             }
-            Resource { is_placeholder, ..cluster.into() }
+            Resource {
+                is_placeholder,
+                ..cluster.into()
+            }
         });
         // Even with host names: Envoy may still wait for the endpoints of an earlier version.
         if pool.is_some() {
             endpoints.drop_host_names();
             snapshot.add(
                 &name,
-                Resource { is_placeholder, ..endpoints.assignment(&name).packed().into() },
+                Resource {
+                    is_placeholder,
+                    ..endpoints.assignment(&name).packed().into()
+                },
             );
         }
         name
@@ -120,7 +155,9 @@ impl Clusters<'_> {
 /// depend on the order of the members, which changes with their health, or on any other listener.
 fn failover_name(listener: &Listener, members: &[String]) -> Option<String> {
     // Dots separate the parts of a name in Envoy's metrics.
-    let address = listener.address.replace(|sign: char| !sign.is_ascii_alphanumeric(), "_");
+    let address = listener
+        .address
+        .replace(|sign: char| !sign.is_ascii_alphanumeric(), "_");
     let member = members.iter().min()?;
     Some(format!("failover~{address}~{member}"))
 }

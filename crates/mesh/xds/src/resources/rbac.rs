@@ -21,7 +21,9 @@ const FLAT_RUNS_MAX: usize = 16;
 pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
     let caller = |service| {
         let principal_name = tls::identity(trust_domain, None, service);
-        message!(Principal { authenticated: message!(Authenticated { principal_name }) })
+        message!(Principal {
+            authenticated: message!(Authenticated { principal_name })
+        })
     };
     let mut policies = Vec::new();
     let mut named = BTreeSet::new();
@@ -37,8 +39,14 @@ pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
         };
         if let Some(requests) = allowed_requests(rule, site.protocol.is_http()) {
             let principals = [all(vec![callers, requests])];
-            let value = message!(Policy { principals, permissions: [Permission { any: true }] });
-            policies.push(message!(NamedPolicy { key: &rule.name, value }));
+            let value = message!(Policy {
+                principals,
+                permissions: [Permission { any: true }]
+            });
+            policies.push(message!(NamedPolicy {
+                key: &rule.name,
+                value
+            }));
         }
         if rule.source == WILDCARD {
             break;
@@ -52,7 +60,11 @@ pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
 pub(super) fn without_expressions(site: &Site) -> Option<Site> {
     let mut safe = site.clone();
     for rule in &mut safe.intentions {
-        if rule.permissions.iter().any(|permission| permission.condition().has_regex()) {
+        if rule
+            .permissions
+            .iter()
+            .any(|permission| permission.condition().has_regex())
+        {
             rule.allows = false;
             rule.permissions.clear();
         }
@@ -61,29 +73,56 @@ pub(super) fn without_expressions(site: &Site) -> Option<Site> {
 }
 
 /// None if the rule allows nothing, or cannot be applied.
-fn allowed_requests(Rule { allows, permissions, .. }: &Rule, is_http: bool) -> Option<Principal> {
+fn allowed_requests(
+    Rule {
+        allows,
+        permissions,
+        ..
+    }: &Rule,
+    is_http: bool,
+) -> Option<Principal> {
     let conditions = Vec::from_iter(permissions.iter().map(entry::Permission::condition));
-    if conditions.iter().any(|condition| !is_http || RequestMatch::check(condition).is_err()) {
+    if conditions
+        .iter()
+        .any(|condition| !is_http || RequestMatch::check(condition).is_err())
+    {
         return None;
     }
     let mut not_denied = Vec::new();
-    if conditions.iter().any(|condition| condition.path.test != TextTest::Present) {
+    if conditions
+        .iter()
+        .any(|condition| condition.path.test != TextTest::Present)
+    {
         not_denied.push(not(path(hidden_dots())));
     }
     // A match on this header has no other readings.
-    let denying = permissions.iter().zip(&conditions).filter(|(permission, _)| permission.denies());
-    if denying.flat_map(|(_, condition)| &condition.headers).any(|header| header.name == ":path") {
+    let denying = permissions
+        .iter()
+        .zip(&conditions)
+        .filter(|(permission, _)| permission.denies());
+    if denying
+        .flat_map(|(_, condition)| &condition.headers)
+        .any(|header| header.name == ":path")
+    {
         not_denied.push(not(path(double_slash())));
     }
     let of_run = |run: &[entry::Permission]| {
         let denies = run.iter().any(entry::Permission::denies);
         let forms = run.iter().flat_map(normal_forms);
         let matches = any(forms.map(|form| requests(&form, denies)).collect());
-        if denies { Run::Deny(matches) } else { Run::Allow(Some(matches)) }
+        if denies {
+            Run::Deny(matches)
+        } else {
+            Run::Allow(Some(matches))
+        }
     };
-    let runs = permissions.chunk_by(|one, next| one.denies() == next.denies()).map(of_run);
-    let allowed =
-        allowed(&Vec::from_iter(runs.chain(allows.then_some(Run::Allow(None)))), not_denied);
+    let runs = permissions
+        .chunk_by(|one, next| one.denies() == next.denies())
+        .map(of_run);
+    let allowed = allowed(
+        &Vec::from_iter(runs.chain(allows.then_some(Run::Allow(None)))),
+        not_denied,
+    );
     (!allowed.is_empty()).then(|| any(allowed))
 }
 
@@ -103,7 +142,9 @@ fn allowed(runs: &[Run], mut conditions: Vec<Principal>) -> Vec<Principal> {
             Run::Deny(matches) => Some(not(matches.clone())),
             Run::Allow(_) => None,
         });
-        let by_second = all(not_denied.chain([any(allowed(second, Vec::new()))]).collect());
+        let by_second = all(not_denied
+            .chain([any(allowed(second, Vec::new()))])
+            .collect());
         let mut either = allowed(first, Vec::new());
         either.push(by_second);
         if conditions.is_empty() {
@@ -123,10 +164,21 @@ fn allowed(runs: &[Run], mut conditions: Vec<Principal>) -> Vec<Principal> {
 }
 
 fn requests(condition: &RequestCondition, denies: bool) -> Principal {
-    let paths = matchers::text(&condition.path)
-        .map(|matcher| path(if denies { with_other_readings(&matcher) } else { matcher }));
+    let paths = matchers::text(&condition.path).map(|matcher| {
+        path(if denies {
+            with_other_readings(&matcher)
+        } else {
+            matcher
+        })
+    });
     let headers = matchers::headers(condition).into_iter().map(|header| {
-        message!(Principal { header: if denies { with_each_value(header) } else { header } })
+        message!(Principal {
+            header: if denies {
+                with_each_value(header)
+            } else {
+                header
+            }
+        })
     });
     // `/[^/]+[.]css` must not allow `/admin;.css`.
     let pattern = match &condition.path.test {
@@ -135,27 +187,38 @@ fn requests(condition: &RequestCondition, denies: bool) -> Principal {
     };
     let is_open =
         denies || pattern.is_empty() || pattern.ends_with(".*") || pattern.ends_with(".+");
-    all(headers.chain(paths).chain((!is_open).then(|| not(path(hidden_separators())))).collect())
+    all(headers
+        .chain(paths)
+        .chain((!is_open).then(|| not(path(hidden_separators()))))
+        .collect())
 }
 
 fn path(path: StringMatcher) -> Principal {
-    message!(Principal { url_path: message!(PathMatcher { path }) })
+    message!(Principal {
+        url_path: message!(PathMatcher { path })
+    })
 }
 
 fn all(ids: Vec<Principal>) -> Principal {
     if ids.is_empty() {
         message!(Principal { any: true })
     } else {
-        message!(Principal { and_ids: Principals { ids } })
+        message!(Principal {
+            and_ids: Principals { ids }
+        })
     }
 }
 
 fn any(ids: Vec<Principal>) -> Principal {
-    message!(Principal { or_ids: Principals { ids } })
+    message!(Principal {
+        or_ids: Principals { ids }
+    })
 }
 
 fn not(id: Principal) -> Principal {
-    message!(Principal { not_id: Box::new(id) })
+    message!(Principal {
+        not_id: Box::new(id)
+    })
 }
 
 #[cfg(test)]
@@ -166,16 +229,28 @@ mod tests {
 
     fn holds(principal: &Principal) -> bool {
         principal.any
-            || principal.and_ids.as_ref().is_some_and(|all| all.ids.iter().all(holds))
-            || principal.or_ids.as_ref().is_some_and(|any| any.ids.iter().any(holds))
+            || principal
+                .and_ids
+                .as_ref()
+                .is_some_and(|all| all.ids.iter().all(holds))
+            || principal
+                .or_ids
+                .as_ref()
+                .is_some_and(|any| any.ids.iter().any(holds))
             || principal.not_id.as_ref().is_some_and(|inner| !holds(inner))
     }
 
     /// Runs that allow and deny in turn. Only those at these positions match.
     fn runs(count: usize, matching: &[usize]) -> Vec<Run> {
         let run = |position: usize| {
-            let matches = message!(Principal { any: matching.contains(&position) });
-            if position.is_multiple_of(2) { Run::Allow(Some(matches)) } else { Run::Deny(matches) }
+            let matches = message!(Principal {
+                any: matching.contains(&position)
+            });
+            if position.is_multiple_of(2) {
+                Run::Allow(Some(matches))
+            } else {
+                Run::Deny(matches)
+            }
         };
         (0..count).map(run).collect()
     }
@@ -185,7 +260,10 @@ mod tests {
         for (first, second) in (0..=70).flat_map(|first| (first..=70).map(move |n| (first, n))) {
             let is_allowed =
                 |conditions| holds(&any(allowed(&runs(70, &[first, second]), conditions)));
-            assert_eq!(is_allowed(vec![all(Vec::new())]), first < 70 && first % 2 == 0);
+            assert_eq!(
+                is_allowed(vec![all(Vec::new())]),
+                first < 70 && first % 2 == 0
+            );
             assert!(!is_allowed(vec![Principal::default()]));
         }
     }

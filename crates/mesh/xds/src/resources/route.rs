@@ -34,7 +34,10 @@ pub(super) fn table(
         let clusters =
             Vec::from_iter(splits.filter_map(|split| Some(weighted(split, cluster_of(split)?))));
         used.extend(clusters.iter().map(|cluster| cluster.name.clone()));
-        let targets = route.splits.iter().filter_map(|split| plan.targets_of(split).next());
+        let targets = route
+            .splits
+            .iter()
+            .filter_map(|split| plan.targets_of(split).next());
         let targets = Vec::from_iter(targets);
         let status = if route.is_probe { 200 } else { 503 };
         let for_envoy = message!(Route {
@@ -45,25 +48,42 @@ pub(super) fn table(
         built.push((route.host.as_str(), for_envoy));
     }
     let virtual_hosts = hosts::virtual_hosts(built);
-    (message!(RouteTable { name, virtual_hosts, ignore_port_in_host_matching: true }), used)
+    (
+        message!(RouteTable {
+            name,
+            virtual_hosts,
+            ignore_port_in_host_matching: true
+        }),
+        used,
+    )
 }
 
 /// gRPC reads its timeout from another field. It sees no method, which is always POST, and no
 /// address of its own, for which its channel stands.
 pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
-    for route in table.virtual_hosts.iter_mut().flat_map(|host| &mut host.routes) {
+    for route in table
+        .virtual_hosts
+        .iter_mut()
+        .flat_map(|host| &mut host.routes)
+    {
         if let Some(action) = &mut route.route {
-            action.max_stream_duration = Some(StreamLimit { max_stream_duration: action.timeout });
+            action.max_stream_duration = Some(StreamLimit {
+                max_stream_duration: action.timeout,
+            });
             for policy in &mut action.hash_policy {
                 if policy.connection_properties.take().is_some() {
-                    policy.filter_state = Some(message!(HashState { key: "io.grpc.channel_id" }));
+                    policy.filter_state = Some(message!(HashState {
+                        key: "io.grpc.channel_id"
+                    }));
                 }
             }
         }
         if let Some(condition) = &mut route.r#match {
             condition.headers.retain(|header| {
-                let methods =
-                    header.string_match.as_ref().and_then(|text| text.safe_regex.as_ref());
+                let methods = header
+                    .string_match
+                    .as_ref()
+                    .and_then(|text| text.safe_regex.as_ref());
                 header.name != ":method" || methods.is_none_or(|all| !all.regex.contains("POST"))
             });
         }
@@ -73,12 +93,20 @@ pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
 /// Refuses a request whose route would be another one if its application merged slashes.
 pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
     let refusal = |route: &Route| {
-        let condition = route.r#match.clone().filter(|condition| condition.prefix != "/")?;
+        let condition = route
+            .r#match
+            .clone()
+            .filter(|condition| condition.prefix != "/")?;
         let safe_regex = Some(with_more_slashes(&condition));
         let (prefix, path) = (String::new(), String::new());
         let direct_response = DirectResponse { status: 400 };
         Some(message!(Route {
-            r#match: RouteMatch { prefix, path, safe_regex, ..condition },
+            r#match: RouteMatch {
+                prefix,
+                path,
+                safe_regex,
+                ..condition
+            },
             direct_response
         }))
     };
@@ -93,8 +121,14 @@ pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
 /// Envoy replaces the header that names the caller, but passes its other spellings on.
 pub(super) fn remove_claimed_identities(table: &mut RouteTable) {
     let sign = |bits: u8, bit: u8| if bits & bit == 0 { '-' } else { '_' };
-    let name =
-        |bits| format!("x{}forwarded{}client{}cert", sign(bits, 1), sign(bits, 2), sign(bits, 4));
+    let name = |bits| {
+        format!(
+            "x{}forwarded{}client{}cert",
+            sign(bits, 1),
+            sign(bits, 2),
+            sign(bits, 4)
+        )
+    };
     table.request_headers_to_remove = (1..8).map(name).collect();
 }
 
@@ -102,7 +136,11 @@ fn route_match(condition: &RequestCondition) -> RouteMatch {
     let path = matchers::text(&condition.path).unwrap_or(message!(StringMatcher { prefix: "/" }));
     let parameter = |NamedCondition { name, value }: &NamedCondition| {
         let string_match = matchers::text(value);
-        message!(QueryMatcher { name, present_match: string_match.is_none(), string_match })
+        message!(QueryMatcher {
+            name,
+            present_match: string_match.is_none(),
+            string_match
+        })
     };
     RouteMatch {
         prefix: path.prefix,
@@ -130,13 +168,20 @@ fn weighted(split: &Split, name: String) -> ClusterWeight {
 
 /// Envoy has one timeout and one hash for all splits. The first target that sets one decides.
 fn action(route: &plan::Route, targets: &[&Target], clusters: Vec<ClusterWeight>) -> RouteAction {
-    let hashed =
-        targets.iter().map(|target| &target.balancing.hash_policies).find(|all| !all.is_empty());
-    let is_local = targets.iter().all(|target| target.source.kind == SourceKind::Address);
+    let hashed = targets
+        .iter()
+        .map(|target| &target.balancing.hash_policies)
+        .find(|all| !all.is_empty());
+    let is_local = targets
+        .iter()
+        .all(|target| target.source.kind == SourceKind::Address);
     message!(RouteAction {
         weighted_clusters: WeightedClusters { clusters },
         prefix_rewrite: &route.prefix_rewrite,
-        auto_host_rewrite: targets.iter().any(|target| target.rewrites_host).then_some(true),
+        auto_host_rewrite: targets
+            .iter()
+            .any(|target| target.rewrites_host)
+            .then_some(true),
         timeout: targets
             .iter()
             .find_map(|target| duration(target.response_timeout))
@@ -148,8 +193,15 @@ fn action(route: &plan::Route, targets: &[&Target], clusters: Vec<ClusterWeight>
 }
 
 fn retry_policy(route: &plan::Route) -> RetryPolicy {
-    let wanted = route.destination.retry_on.iter().map(|condition| condition.as_str());
-    let conditions = SAFE_RETRIES.into_iter().chain(["retriable-status-codes"]).chain(wanted);
+    let wanted = route
+        .destination
+        .retry_on
+        .iter()
+        .map(|condition| condition.as_str());
+    let conditions = SAFE_RETRIES
+        .into_iter()
+        .chain(["retriable-status-codes"])
+        .chain(wanted);
     let previous_hosts = message!(HostPredicate {
         name: "envoy.retry_host_predicates.previous_hosts",
         typed_config: PreviousHosts {}.packed(),
@@ -165,10 +217,14 @@ fn retry_policy(route: &plan::Route) -> RetryPolicy {
 
 fn hash_policy(policy: &entry::HashPolicy) -> HashPolicy {
     let name = &policy.field_value;
-    let mut built = message!(HashPolicy { terminal: policy.terminal });
+    let mut built = message!(HashPolicy {
+        terminal: policy.terminal
+    });
     match policy.field.known() {
         Some(HashField::Header) => {
-            built.header = Some(message!(HashHeader { header_name: name.to_lowercase() }));
+            built.header = Some(message!(HashHeader {
+                header_name: name.to_lowercase()
+            }));
         }
         Some(HashField::QueryParameter) => {
             built.query_parameter = Some(message!(HashParameter { name }));
@@ -176,7 +232,11 @@ fn hash_policy(policy: &entry::HashPolicy) -> HashPolicy {
         Some(HashField::Cookie) => {
             let cookie = policy.cookie.clone().unwrap_or_default();
             let ttl = duration(cookie.ttl.0).or(cookie.session.then(Default::default));
-            built.cookie = Some(message!(HashCookie { name, ttl, path: cookie.path }));
+            built.cookie = Some(message!(HashCookie {
+                name,
+                ttl,
+                path: cookie.path
+            }));
         }
         None => built.connection_properties = Some(HashSource { source_ip: true }),
     }

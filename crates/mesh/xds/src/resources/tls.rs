@@ -26,10 +26,18 @@ pub(super) fn secrets(own: &Certificate) -> [Secret; 2] {
         certificate_chain: inline(&own.chain),
         private_key: inline(own.key.expose()),
     });
-    let validation_context = message!(Validation { trusted_ca: inline(&own.roots) });
+    let validation_context = message!(Validation {
+        trusted_ca: inline(&own.roots)
+    });
     [
-        message!(Secret { name: leaf_name(&own.service), tls_certificate }),
-        message!(Secret { name: ROOTS, validation_context }),
+        message!(Secret {
+            name: leaf_name(&own.service),
+            tls_certificate
+        }),
+        message!(Secret {
+            name: ROOTS,
+            validation_context
+        }),
     ]
 }
 
@@ -39,13 +47,24 @@ pub(super) fn secrets(own: &Certificate) -> [Secret; 2] {
 pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     let with_dot = |path: &str| {
         path.rsplit_once('/')
-            .map_or(format!("./{path}"), |(folder, name)| format!("{folder}/./{name}"))
+            .map_or(format!("./{path}"), |(folder, name)| {
+                format!("{folder}/./{name}")
+            })
     };
     for (secret, other) in file_secrets(target, &str::to_owned).zip(file_secrets(target, &with_dot))
     {
         let resource = Resource::from(secret.packed());
-        let respelled = Resource { version: resource.version.clone(), ..other.packed().into() };
-        snapshot.add(&secret.name, Resource { respelled: Some(respelled.into()), ..resource });
+        let respelled = Resource {
+            version: resource.version.clone(),
+            ..other.packed().into()
+        };
+        snapshot.add(
+            &secret.name,
+            Resource {
+                respelled: Some(respelled.into()),
+                ..resource
+            },
+        );
     }
 }
 
@@ -53,16 +72,34 @@ fn file_secrets(
     Target { files, source, .. }: &Target,
     spelled: &dyn Fn(&str) -> String,
 ) -> impl Iterator<Item = Secret> + use<> {
-    let file = |path: &String| message!(DataSource { filename: spelled(path) });
+    let file = |path: &String| {
+        message!(DataSource {
+            filename: spelled(path)
+        })
+    };
     let roots = files.ca.as_ref().map(|ca| {
-        let validation_context = message!(Validation { trusted_ca: file(ca) });
-        message!(Secret { name: format!("ca-file:{}", source.name), validation_context })
+        let validation_context = message!(Validation {
+            trusted_ca: file(ca)
+        });
+        message!(Secret {
+            name: format!("ca-file:{}", source.name),
+            validation_context
+        })
     });
-    let own = files.cert.as_ref().zip(files.key.as_ref()).map(|(cert, key)| {
-        let tls_certificate =
-            message!(TlsCertificate { certificate_chain: file(cert), private_key: file(key) });
-        message!(Secret { name: format!("cert-file:{}", source.name), tls_certificate })
-    });
+    let own = files
+        .cert
+        .as_ref()
+        .zip(files.key.as_ref())
+        .map(|(cert, key)| {
+            let tls_certificate = message!(TlsCertificate {
+                certificate_chain: file(cert),
+                private_key: file(key)
+            });
+            message!(Secret {
+                name: format!("cert-file:{}", source.name),
+                tls_certificate
+            })
+        });
     roots.into_iter().chain(own)
 }
 
@@ -73,9 +110,14 @@ pub(super) fn identity(
     service: Option<&str>,
 ) -> StringMatcher {
     let part = |text: Option<String>| text.map_or("[^/]+".to_owned(), |text| escape(&text));
-    let (datacenter, service) =
-        (part(datacenter.map(str::to_lowercase)), part(service.map(escaped_service)));
-    regex(format!("spiffe://{}/ns/[^/]+/dc/{datacenter}/svc/{service}", escape(trust_domain)))
+    let (datacenter, service) = (
+        part(datacenter.map(str::to_lowercase)),
+        part(service.map(escaped_service)),
+    );
+    regex(format!(
+        "spiffe://{}/ns/[^/]+/dc/{datacenter}/svc/{service}",
+        escape(trust_domain)
+    ))
 }
 
 /// None for a listener without TLS.
@@ -110,11 +152,16 @@ pub(super) fn to_mesh(
     // A prepared query may fail over to any datacenter.
     let datacenter = (target.source.kind == SourceKind::Mesh).then_some(&*target.source.datacenter);
     let mut context = with_leaf(caller, target.needs_tls13);
-    context.combined_validation_context =
-        Some(validation(identity(trust_domain, datacenter, Some(service))));
+    context.combined_validation_context = Some(validation(identity(
+        trust_domain,
+        datacenter,
+        Some(service),
+    )));
     let is_valid = |name: &String| {
         name.len() <= SNI_BYTES_MAX
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
     };
     let sni = Some(format!("{}{trust_domain}", target.server_name).to_lowercase()).filter(is_valid);
     upstream(context, &sni.unwrap_or_default())
@@ -124,7 +171,11 @@ pub(super) fn to_mesh(
 /// server name, this accepts any certificate from the CA, and [`verify_host_names`] must follow.
 pub(super) fn to_outside(target: &Target) -> Option<TransportSocket> {
     let expected_name = Some(target.server_name.as_str()).filter(|name| !name.is_empty());
-    target.files.ca.is_some().then(|| with_files(target, expected_name))
+    target
+        .files
+        .ca
+        .is_some()
+        .then(|| with_files(target, expected_name))
 }
 
 /// Without a server name, an instance that has a host name must show a certificate for that name.
@@ -134,11 +185,21 @@ pub(super) fn verify_host_names(cluster: &mut Cluster, target: &Target) {
         return;
     }
     let mut host_names = BTreeSet::new();
-    let groups = cluster.load_assignment.iter_mut().flat_map(|listed| &mut listed.endpoints);
+    let groups = cluster
+        .load_assignment
+        .iter_mut()
+        .flat_map(|listed| &mut listed.endpoints);
     for instance in groups.flat_map(|group| &mut group.lb_endpoints) {
-        let Some(host_name) = host_name_of(instance) else { continue };
-        let label = message!(FilterMetadata { key: SOCKET_MATCH, value: host_label(&host_name) });
-        instance.metadata = Some(message!(Metadata { filter_metadata: [label] }));
+        let Some(host_name) = host_name_of(instance) else {
+            continue;
+        };
+        let label = message!(FilterMetadata {
+            key: SOCKET_MATCH,
+            value: host_label(&host_name)
+        });
+        instance.metadata = Some(message!(Metadata {
+            filter_metadata: [label]
+        }));
         host_names.insert(host_name);
     }
     for host_name in host_names {
@@ -158,19 +219,33 @@ fn host_name_of(instance: &LbEndpoint) -> Option<String> {
 }
 
 fn host_label(host_name: &str) -> Struct {
-    let value = message!(StructValue { string_value: host_name });
-    Struct { fields: vec![message!(StructField { key: "host", value })] }
+    let value = message!(StructValue {
+        string_value: host_name
+    });
+    Struct {
+        fields: vec![message!(StructField { key: "host", value })],
+    }
 }
 
 /// Trusts the CA file of a target, and shows its client certificate.
 fn with_files(target: &Target, expected_name: Option<&str>) -> TransportSocket {
-    let mut secrets = file_secrets(target, &str::to_owned)
-        .map(|secret| message!(SdsConfig { name: secret.name, sds_config: ads() }));
+    let mut secrets = file_secrets(target, &str::to_owned).map(|secret| {
+        message!(SdsConfig {
+            name: secret.name,
+            sds_config: ads()
+        })
+    });
     let mut matchers = Vec::new();
     if let Some(exact) = expected_name {
-        let san_type = if is_ip(exact) { SanType::IpAddress } else { SanType::Dns };
-        matchers
-            .push(message!(SanMatcher { san_type, matcher: message!(StringMatcher { exact }) }));
+        let san_type = if is_ip(exact) {
+            SanType::IpAddress
+        } else {
+            SanType::Dns
+        };
+        matchers.push(message!(SanMatcher {
+            san_type,
+            matcher: message!(StringMatcher { exact })
+        }));
     }
     let mut context = with_versions(false);
     context.combined_validation_context = Some(message!(CombinedValidation {
@@ -186,20 +261,40 @@ fn with_files(target: &Target, expected_name: Option<&str>) -> TransportSocket {
 
 /// No session is resumed, so each handshake verifies a certificate.
 fn upstream(common_tls_context: CommonTls, sni: &str) -> TransportSocket {
-    socket(message!(UpstreamTls { common_tls_context, sni, max_session_keys: 0 }).packed())
+    socket(
+        message!(UpstreamTls {
+            common_tls_context,
+            sni,
+            max_session_keys: 0
+        })
+        .packed(),
+    )
 }
 
 fn socket(typed_config: Any) -> TransportSocket {
-    message!(TransportSocket { name: "tls", typed_config })
+    message!(TransportSocket {
+        name: "tls",
+        typed_config
+    })
 }
 
 fn with_leaf(service: &str, needs_tls13: bool) -> CommonTls {
-    let leaf = message!(SdsConfig { name: leaf_name(service), sds_config: ads() });
-    CommonTls { tls_certificate_sds_secret_configs: vec![leaf], ..with_versions(needs_tls13) }
+    let leaf = message!(SdsConfig {
+        name: leaf_name(service),
+        sds_config: ads()
+    });
+    CommonTls {
+        tls_certificate_sds_secret_configs: vec![leaf],
+        ..with_versions(needs_tls13)
+    }
 }
 
 fn with_versions(needs_tls13: bool) -> CommonTls {
-    let oldest = if needs_tls13 { TlsProtocol::TlSv13 } else { TlsProtocol::TlSv12 };
+    let oldest = if needs_tls13 {
+        TlsProtocol::TlSv13
+    } else {
+        TlsProtocol::TlSv12
+    };
     let tls_params = message!(TlsParameters {
         tls_minimum_protocol_version: oldest,
         tls_maximum_protocol_version: TlsProtocol::TlSv13,
@@ -208,9 +303,14 @@ fn with_versions(needs_tls13: bool) -> CommonTls {
 }
 
 fn validation(matcher: StringMatcher) -> CombinedValidation {
-    let peers = [message!(SanMatcher { san_type: SanType::Uri, matcher })];
+    let peers = [message!(SanMatcher {
+        san_type: SanType::Uri,
+        matcher
+    })];
     message!(CombinedValidation {
-        default_validation_context: message!(Validation { match_typed_subject_alt_names: peers }),
+        default_validation_context: message!(Validation {
+            match_typed_subject_alt_names: peers
+        }),
         validation_context_sds_secret_config: message!(SdsConfig {
             name: ROOTS,
             sds_config: ads()

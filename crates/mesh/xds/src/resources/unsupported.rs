@@ -32,8 +32,14 @@ pub fn warning(plan: &Plan, is_grpc: bool) -> Option<String> {
     let mut add = |is_used: bool, name: &str| ignored.extend(is_used.then(|| name.to_owned()));
     for route in &plan.direct.as_ref()?.routes {
         let to = &route.destination;
-        add(route.condition.parameters.is_set(), "routes with QueryParam");
-        add(route.splits.iter().any(|split| !split.headers.is_empty()), "changes of headers");
+        add(
+            route.condition.parameters.is_set(),
+            "routes with QueryParam",
+        );
+        add(
+            route.splits.iter().any(|split| !split.headers.is_empty()),
+            "changes of headers",
+        );
         add(route.retries > RETRIES_MAX, "NumRetries above 4");
         add(to.prefix_rewrite.is_set(), "PrefixRewrite");
         add(to.idle_timeout.is_set(), "IdleTimeout");
@@ -50,7 +56,10 @@ pub fn warning(plan: &Plan, is_grpc: bool) -> Option<String> {
         let is_missing =
             *policy == BalancingPolicy::LeastRequest || *policy == BalancingPolicy::Random;
         add(is_missing, &format!("the policy {policy}"));
-        let ring_size = balancing.ring_hash.as_ref().map_or(0, |sizes| sizes.minimum);
+        let ring_size = balancing
+            .ring_hash
+            .as_ref()
+            .map_or(0, |sizes| sizes.minimum);
         add(ring_size > RING_SIZE_MAX, "MinimumRingSize above 4096");
         for hash in &balancing.hash_policies {
             let name = hash.field_value.to_lowercase();
@@ -78,14 +87,26 @@ mod tests {
         let hashes = json!([{ "SourceIP": true }, { "Field": "cookie", "FieldValue": "user" }]);
         let balancing = json!({ "Policy": "ring_hash", "HashPolicies": hashes });
         let destination = json!({ "RetryOn": ["unavailable", "5xx"], "RequestTimeout": "1s" });
-        let routes = vec![Route { destination: decode_checked(&destination), ..Route::default() }];
+        let routes = vec![Route {
+            destination: decode_checked(&destination),
+            ..Route::default()
+        }];
         let plan = Plan {
-            direct: Some(DirectRoutes { routes, own_targets: vec![0] }),
-            targets: vec![Target { balancing: decode_checked(&balancing), ..Target::default() }],
+            direct: Some(DirectRoutes {
+                routes,
+                own_targets: vec![0],
+            }),
+            targets: vec![Target {
+                balancing: decode_checked(&balancing),
+                ..Target::default()
+            }],
             ..Plan::default()
         };
         let expected =
             "a gRPC client ignores these settings: RetryOn 5xx, the hash of the cookie user";
-        assert_eq!([warning(&plan, true), warning(&plan, false)], [Some(expected.into()), None]);
+        assert_eq!(
+            [warning(&plan, true), warning(&plan, false)],
+            [Some(expected.into()), None]
+        );
     }
 }

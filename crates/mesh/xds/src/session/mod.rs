@@ -61,8 +61,14 @@ impl Session {
     /// # Errors
     /// If the client asks for too much.
     pub fn receive(&mut self, request: Request) -> Result<Option<Reaction>, RequestError> {
-        let Some(kind) = request.kind else { return Ok(None) };
-        if request.subscribe.iter().any(|name| name.len() > NAME_BYTES_MAX) {
+        let Some(kind) = request.kind else {
+            return Ok(None);
+        };
+        if request
+            .subscribe
+            .iter()
+            .any(|name| name.len() > NAME_BYTES_MAX)
+        {
             return Err(RequestError::LongName(NAME_BYTES_MAX));
         }
         let is_first = !self.subscriptions.contains_key(&kind);
@@ -70,7 +76,9 @@ impl Session {
         subscription.change_names(self.protocol, &request);
         if is_first {
             let wants_all = kind.is_root() && request.subscribe.is_empty();
-            subscription.names.extend(wants_all.then(|| WILDCARD.to_owned()));
+            subscription
+                .names
+                .extend(wants_all.then(|| WILDCARD.to_owned()));
             subscription.held = request
                 .known
                 .into_iter()
@@ -80,12 +88,18 @@ impl Session {
         if subscription.names.len().max(subscription.held.len()) > NAMES_MAX {
             return Err(RequestError::TooManyNames(NAMES_MAX));
         }
-        if subscription.unanswered.take_if(|nonce| *nonce == request.nonce).is_none() {
+        if subscription
+            .unanswered
+            .take_if(|nonce| *nonce == request.nonce)
+            .is_none()
+        {
             return Ok(None);
         }
         subscription.settle(request.rejection.as_ref(), self.protocol.lists_all(kind));
         Ok(Some(
-            request.rejection.map_or(Reaction::Accepted(kind), |why| Reaction::Rejected(kind, why)),
+            request.rejection.map_or(Reaction::Accepted(kind), |why| {
+                Reaction::Rejected(kind, why)
+            }),
         ))
     }
 
@@ -93,20 +107,31 @@ impl Session {
     pub fn respond(&mut self, snapshot: &Snapshot, now: Duration) -> Vec<Response> {
         self.note_unused_clusters(snapshot, now);
         // A cluster that waits for its removal still asks for its secrets.
-        if let Some(secrets) = self.subscriptions.get_mut(&Secrets).filter(|_| snapshot.is_whole())
+        if let Some(secrets) = self
+            .subscriptions
+            .get_mut(&Secrets)
+            .filter(|_| snapshot.is_whole())
         {
             secrets.forget_rejections_except(snapshot.of(Secrets));
         }
         let mut responses = Vec::new();
         for kind in ResourceType::ALL {
             responses.extend(self.fallback(kind));
-            let Some(response) = self.response(kind, snapshot, now) else { continue };
+            let Some(response) = self.response(kind, snapshot, now) else {
+                continue;
+            };
             self.last_nonce += 1;
-            let changed = self.subscriptions.entry(kind).or_default().record(&response);
+            let changed = self
+                .subscriptions
+                .entry(kind)
+                .or_default()
+                .record(&response);
             // Envoy uses a changed cluster only after it has received its endpoints again.
             if let (Clusters, Some(endpoints)) = (kind, self.subscriptions.get_mut(&Endpoints)) {
-                let outdated =
-                    endpoints.held.iter_mut().filter(|(name, _)| changed.contains(*name));
+                let outdated = endpoints
+                    .held
+                    .iter_mut()
+                    .filter(|(name, _)| changed.contains(*name));
                 outdated.for_each(|(_, held)| held.version.clear());
             }
             responses.push(response);
@@ -116,19 +141,35 @@ impl Session {
 
     /// When [`Session::respond`] next has something to do by itself.
     pub fn deadline(&self, now: Duration) -> Option<Duration> {
-        self.unused_clusters.values().copied().filter(|at| *at > now).min()
+        self.unused_clusters
+            .values()
+            .copied()
+            .filter(|at| *at > now)
+            .min()
     }
 
     fn note_unused_clusters(&mut self, snapshot: &Snapshot, now: Duration) {
         let is_settled = snapshot.is_whole() && self.has_current_routes(snapshot);
-        let Some(clusters) = self.subscriptions.get(&Clusters) else { return };
+        let Some(clusters) = self.subscriptions.get(&Clusters) else {
+            return;
+        };
         let is_gone = |name: &str| !snapshot.of(Clusters).contains_key(name);
-        self.unused_clusters.retain(|name, _| is_gone(name) && clusters.held.contains_key(name));
+        self.unused_clusters
+            .retain(|name, _| is_gone(name) && clusters.held.contains_key(name));
         // gRPC asks for clusters by name, and keeps each for as long as a call uses it.
-        let delay =
-            if clusters.names.contains(WILDCARD) { CLUSTER_REMOVAL_DELAY } else { Duration::ZERO };
-        for name in clusters.held.keys().filter(|name| is_settled && is_gone(name)) {
-            self.unused_clusters.entry(name.clone()).or_insert(now + delay);
+        let delay = if clusters.names.contains(WILDCARD) {
+            CLUSTER_REMOVAL_DELAY
+        } else {
+            Duration::ZERO
+        };
+        for name in clusters
+            .held
+            .keys()
+            .filter(|name| is_settled && is_gone(name))
+        {
+            self.unused_clusters
+                .entry(name.clone())
+                .or_insert(now + delay);
         }
     }
 
@@ -138,15 +179,22 @@ impl Session {
         const ITEM_BYTES: usize = 96;
         let of_type = |Subscription { names, held, .. }: &Subscription| {
             let held = held.iter().flat_map(|(name, held)| [name, &held.version]);
-            names.iter().chain(held).map(|text| ITEM_BYTES + text.len()).sum::<usize>()
+            names
+                .iter()
+                .chain(held)
+                .map(|text| ITEM_BYTES + text.len())
+                .sum::<usize>()
         };
         self.subscriptions.values().map(of_type).sum()
     }
 
     /// The names that the client asks for, apart from the wildcard.
     pub fn names(&self, kind: ResourceType) -> impl Iterator<Item = &String> {
-        let names =
-            self.subscriptions.get(&kind).into_iter().flat_map(|subscription| &subscription.names);
+        let names = self
+            .subscriptions
+            .get(&kind)
+            .into_iter()
+            .flat_map(|subscription| &subscription.names);
         names.filter(|name| *name != WILDCARD)
     }
 
@@ -179,9 +227,12 @@ impl Session {
 
     /// Offers the rejected resources again: a busy port may be free by now.
     pub fn retry_rejected(&mut self) {
-        let held =
-            self.subscriptions.values_mut().flat_map(|subscription| subscription.held.values_mut());
-        held.filter(|held| held.status == Delivery::Rejected).for_each(|held| held.version.clear());
+        let held = self
+            .subscriptions
+            .values_mut()
+            .flat_map(|subscription| subscription.held.values_mut());
+        held.filter(|held| held.status == Delivery::Rejected)
+            .for_each(|held| held.version.clear());
     }
 
     /// The resource that it replaces stays rejected, so it is reported and offered again.
@@ -189,8 +240,16 @@ impl Session {
         let subscription = self.subscriptions.get_mut(&kind)?;
         let resources = vec![subscription.fallback.take()?];
         self.last_nonce += 1;
-        let nonce = subscription.unanswered.insert(self.last_nonce.to_string()).clone();
-        Some(Response { kind, nonce, resources, removed: Vec::new() })
+        let nonce = subscription
+            .unanswered
+            .insert(self.last_nonce.to_string())
+            .clone();
+        Some(Response {
+            kind,
+            nonce,
+            resources,
+            removed: Vec::new(),
+        })
     }
 
     fn response(&self, kind: ResourceType, snapshot: &Snapshot, now: Duration) -> Option<Response> {
@@ -215,8 +274,13 @@ impl Session {
             }
             _ => may_remove && !snapshot.of(kind).contains_key(name),
         };
-        let removed =
-            Vec::from_iter(subscription.held.keys().filter(|name| is_obsolete(name)).cloned());
+        let removed = Vec::from_iter(
+            subscription
+                .held
+                .keys()
+                .filter(|name| is_obsolete(name))
+                .cloned(),
+        );
         let has_news = !resources.is_empty() || !removed.is_empty() || is_first && is_complete;
         // A list of all resources would delete the ones that a partial snapshot lacks.
         let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);
@@ -224,7 +288,11 @@ impl Session {
             return None;
         }
         if self.protocol.lists_all(kind) {
-            for (name, held) in subscription.held.iter().filter(|(name, _)| !is_obsolete(name)) {
+            for (name, held) in subscription
+                .held
+                .iter()
+                .filter(|(name, _)| !is_obsolete(name))
+            {
                 if let Some(resource) = held.resource.as_ref().or(snapshot.of(kind).get(name)) {
                     resources.entry(name.clone()).or_insert(resource.clone());
                 }
@@ -236,7 +304,12 @@ impl Session {
             }
         }
         let nonce = (self.last_nonce + 1).to_string();
-        Some(Response { kind, nonce, resources: resources.into_iter().collect(), removed })
+        Some(Response {
+            kind,
+            nonce,
+            resources: resources.into_iter().collect(),
+            removed,
+        })
     }
 
     /// The resources that can be sent now, and false if others wait for their clusters.
@@ -253,15 +326,23 @@ impl Session {
         let mut due = Resources::new();
         let mut is_complete = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
-            let is_new = subscription.held.get(name).is_none_or(|held| held.resource.is_none());
+            let is_new = subscription
+                .held
+                .get(name)
+                .is_none_or(|held| held.resource.is_none());
             if cannot_wait
                 || asks_by_name && (is_new || !self.needs_preview)
-                || resource.clusters.iter().all(|cluster| self.is_ready(cluster, snapshot))
+                || resource
+                    .clusters
+                    .iter()
+                    .all(|cluster| self.is_ready(cluster, snapshot))
             {
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if asks_by_name {
                 due.extend(
-                    subscription.preview(name, resource).map(|preview| (name.clone(), preview)),
+                    subscription
+                        .preview(name, resource)
+                        .map(|preview| (name.clone(), preview)),
                 );
             } else {
                 is_complete = false;
@@ -300,12 +381,17 @@ impl Session {
             }
             _ => return None,
         };
-        Some(Arc::new(Resource { is_placeholder: true, ..empty.into() }))
+        Some(Arc::new(Resource {
+            is_placeholder: true,
+            ..empty.into()
+        }))
     }
 
     /// True if there is nothing to wait for before traffic goes to a cluster.
     fn is_ready(&self, cluster: &str, snapshot: &Snapshot) -> bool {
-        let Some(clusters) = self.subscriptions.get(&Clusters) else { return true };
+        let Some(clusters) = self.subscriptions.get(&Clusters) else {
+            return true;
+        };
         let has = |kind| {
             let held = self
                 .subscriptions
@@ -323,23 +409,29 @@ impl Session {
             .subscriptions
             .get(&Endpoints)
             .and_then(|subscription| subscription.held.get(cluster));
-        let stand_in =
-            held.and_then(|held| held.resource.as_ref()).filter(|resource| resource.is_placeholder);
-        let current = snapshot.of(Endpoints).get(cluster).map(|resource| &resource.version);
+        let stand_in = held
+            .and_then(|held| held.resource.as_ref())
+            .filter(|resource| resource.is_placeholder);
+        let current = snapshot
+            .of(Endpoints)
+            .get(cluster)
+            .map(|resource| &resource.version);
         let has_endpoints =
             has(Endpoints) && stand_in.is_none_or(|resource| current == Some(&resource.version));
         has(Clusters) && (has_endpoints || !resource.needs_endpoints || is_rejected)
     }
 
     fn has_current_routes(&self, snapshot: &Snapshot) -> bool {
-        [Listeners, Routes].into_iter().all(|kind| match self.subscriptions.get(&kind) {
-            Some(subscription) => {
-                let is_settled =
-                    subscription.unanswered.is_none() && subscription.rejection.is_none();
-                is_settled && subscription.lacking(snapshot.of(kind)).next().is_none()
-            }
-            // A proxy that has reconnected will still say which ones it has.
-            None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),
-        })
+        [Listeners, Routes]
+            .into_iter()
+            .all(|kind| match self.subscriptions.get(&kind) {
+                Some(subscription) => {
+                    let is_settled =
+                        subscription.unanswered.is_none() && subscription.rejection.is_none();
+                    is_settled && subscription.lacking(snapshot.of(kind)).next().is_none()
+                }
+                // A proxy that has reconnected will still say which ones it has.
+                None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),
+            })
     }
 }

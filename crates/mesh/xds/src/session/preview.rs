@@ -14,11 +14,15 @@ pub(super) fn with_clusters(current: &Resource, names: &[String]) -> Option<Reso
     let mut table = RouteTable::decode(&*current.body.value).ok()?;
     let routes = &mut table.virtual_hosts.first_mut()?.routes;
     routes.retain(|route| {
-        route.r#match.as_ref().is_none_or(|condition| condition.path != UNREACHABLE)
+        route
+            .r#match
+            .as_ref()
+            .is_none_or(|condition| condition.path != UNREACHABLE)
     });
     routes.extend(names.iter().map(|name| {
-        let weighted_clusters =
-            WeightedClusters { clusters: vec![message!(ClusterWeight { name, weight: 1 })] };
+        let weighted_clusters = WeightedClusters {
+            clusters: vec![message!(ClusterWeight { name, weight: 1 })],
+        };
         message!(Route {
             r#match: message!(RouteMatch { path: UNREACHABLE }),
             route: message!(RouteAction { weighted_clusters })

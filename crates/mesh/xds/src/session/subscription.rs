@@ -39,7 +39,11 @@ pub(super) struct Held {
 
 impl Held {
     pub fn earlier(version: String) -> Held {
-        Held { version, resource: None, status: Delivery::Accepted }
+        Held {
+            version,
+            resource: None,
+            status: Delivery::Accepted,
+        }
     }
 }
 
@@ -56,7 +60,11 @@ impl Subscription {
     }
 
     pub fn change_names(&mut self, protocol: Protocol, request: &Request) {
-        let Request { subscribe, unsubscribe, .. } = request;
+        let Request {
+            subscribe,
+            unsubscribe,
+            ..
+        } = request;
         match protocol {
             Protocol::StateOfTheWorld if subscribe.is_empty() => {
                 self.names.retain(|name| name == WILDCARD)
@@ -79,14 +87,20 @@ impl Subscription {
 
     /// Takes the client's answer to the last response. `is_whole` if that must list all resources.
     pub fn settle(&mut self, rejection: Option<&String>, is_whole: bool) {
-        let sent =
-            Vec::from_iter(self.held.iter_mut().filter(|(_, held)| held.status == Delivery::Sent));
+        let sent = Vec::from_iter(
+            self.held
+                .iter_mut()
+                .filter(|(_, held)| held.status == Delivery::Sent),
+        );
         let (count, removing) = (sent.len(), std::mem::take(&mut self.removing));
         let isolates = rejection.is_some() && !is_whole && count > 0;
         for (name, held) in sent {
             held.status = rejection.map_or(Delivery::Accepted, |_| Delivery::Rejected);
             // The client may have rejected these bytes on an earlier stream, so the others decide.
-            let is_unproven = held.resource.as_ref().is_some_and(|sent| sent.respelled.is_some());
+            let is_unproven = held
+                .resource
+                .as_ref()
+                .is_some_and(|sent| sent.respelled.is_some());
             if rejection.is_none() && is_unproven {
                 held.version.clear();
             } else if isolates && count > 1 {
@@ -105,7 +119,10 @@ impl Subscription {
                 .filter(|_| isolates)
                 .map(|name| (name, Held::earlier(String::new()))),
         );
-        self.rejection = rejection.filter(|_| count > 0).cloned().or(self.rejection.take());
+        self.rejection = rejection
+            .filter(|_| count > 0)
+            .cloned()
+            .or(self.rejection.take());
         self.forget_old_rejection();
     }
 
@@ -117,13 +134,19 @@ impl Subscription {
     }
 
     fn forget_old_rejection(&mut self) {
-        if self.held.values().all(|held| held.status == Delivery::Accepted) {
+        if self
+            .held
+            .values()
+            .all(|held| held.status == Delivery::Accepted)
+        {
             self.rejection = None;
         }
     }
 
     pub fn has_rejected(&self, name: &str) -> bool {
-        self.held.get(name).is_some_and(|held| held.status == Delivery::Rejected)
+        self.held
+            .get(name)
+            .is_some_and(|held| held.status == Delivery::Rejected)
     }
 
     /// The resources that the client wants, and lacks in this version.
@@ -131,18 +154,24 @@ impl Subscription {
         &self,
         all: &'a Resources,
     ) -> impl Iterator<Item = (&'a String, &'a Arc<Resource>)> {
-        all.iter().filter(|(name, resource)| match self.held.get(*name) {
-            Some(Held { resource: None, .. }) if resource.is_placeholder => false,
-            Some(held) => held.version != resource.version,
-            None => self.wants(name),
-        })
+        all.iter()
+            .filter(|(name, resource)| match self.held.get(*name) {
+                Some(Held { resource: None, .. }) if resource.is_placeholder => false,
+                Some(held) => held.version != resource.version,
+                None => self.wants(name),
+            })
     }
 
     /// The resource, in other bytes if the client has just been sent these.
     pub fn next_spelling(&self, name: &str, resource: &Arc<Resource>) -> Arc<Resource> {
         let last = self.held.get(name).and_then(|held| held.resource.as_ref());
         let is_repeated = last.is_some_and(|last| last.body == resource.body);
-        resource.respelled.as_ref().filter(|_| is_repeated).unwrap_or(resource).clone()
+        resource
+            .respelled
+            .as_ref()
+            .filter(|_| is_repeated)
+            .unwrap_or(resource)
+            .clone()
     }
 
     /// What prepares the client for new routes, unless it has that already.
@@ -158,7 +187,11 @@ impl Subscription {
         let mut changed = BTreeSet::new();
         for (name, resource) in &response.resources {
             let version = resource.version.clone();
-            let held = Held { version, resource: Some(resource.clone()), status: Delivery::Sent };
+            let held = Held {
+                version,
+                resource: Some(resource.clone()),
+                status: Delivery::Sent,
+            };
             if self
                 .held
                 .insert(name.clone(), held)
@@ -167,7 +200,10 @@ impl Subscription {
                 changed.insert(name.clone());
             }
         }
-        response.removed.iter().for_each(|name| drop(self.held.remove(name)));
+        response
+            .removed
+            .iter()
+            .for_each(|name| drop(self.held.remove(name)));
         self.removing.clone_from(&response.removed);
         self.unanswered = Some(response.nonce.clone());
         self.has_responded = true;

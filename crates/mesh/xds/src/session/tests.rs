@@ -17,17 +17,40 @@ fn leading_to(cluster: &str) -> Snapshot {
         })
         .into(),
     );
-    snapshot.add(cluster, message!(Assignment { cluster_name: cluster }).packed().into());
+    snapshot.add(
+        cluster,
+        message!(Assignment {
+            cluster_name: cluster
+        })
+        .packed()
+        .into(),
+    );
     snapshot.add("l", message!(Listener { name: "l" }).packed().into());
     let routes = message!(RouteTable { name: cluster }).packed().into();
-    snapshot.add("r", Resource { clusters: vec![cluster.to_owned()], ..routes });
+    snapshot.add(
+        "r",
+        Resource {
+            clusters: vec![cluster.to_owned()],
+            ..routes
+        },
+    );
     snapshot
 }
 
 fn subscribe(session: &mut Session, kind: ResourceType, names: &[&str], known: &[&str]) {
     let subscribe = names.iter().map(ToString::to_string).collect();
-    let known = known.iter().map(|name| (name.to_string(), String::new())).collect();
-    session.receive(Request { kind: Some(kind), subscribe, known, ..Request::default() }).unwrap();
+    let known = known
+        .iter()
+        .map(|name| (name.to_string(), String::new()))
+        .collect();
+    session
+        .receive(Request {
+            kind: Some(kind),
+            subscribe,
+            known,
+            ..Request::default()
+        })
+        .unwrap();
 }
 
 /// Answers the next responses, and describes them.
@@ -42,14 +65,27 @@ fn answer_at(
     now: Duration,
 ) -> String {
     let mut words = Vec::new();
-    for Response { kind, nonce, resources, removed } in session.respond(snapshot, now) {
+    for Response {
+        kind,
+        nonce,
+        resources,
+        removed,
+    } in session.respond(snapshot, now)
+    {
         words.push(kind.name());
         words.extend(resources.iter().map(|pair| format!("+{}", pair.0)));
         words.extend(removed.iter().map(|name| format!("-{name}")));
-        let names = session.names(kind).filter(|_| session.protocol != Protocol::Delta);
+        let names = session
+            .names(kind)
+            .filter(|_| session.protocol != Protocol::Delta);
         let (subscribe, rejection) = (names.cloned().collect(), rejection.map(str::to_owned));
-        let request =
-            Request { kind: Some(kind), nonce, subscribe, rejection, ..Request::default() };
+        let request = Request {
+            kind: Some(kind),
+            nonce,
+            subscribe,
+            rejection,
+            ..Request::default()
+        };
         assert!(session.receive(request).unwrap().is_some());
     }
     words.join(" ")
@@ -58,7 +94,12 @@ fn answer_at(
 /// An Envoy that has all of `leading_to("a")`, or had it on an earlier stream.
 fn envoy(has_reconnected: bool) -> Session {
     let mut session = Session::new(Protocol::Delta);
-    for (kind, name) in [(Clusters, "a"), (Endpoints, "a"), (Listeners, "l"), (Routes, "r")] {
+    for (kind, name) in [
+        (Clusters, "a"),
+        (Endpoints, "a"),
+        (Listeners, "l"),
+        (Routes, "r"),
+    ] {
         subscribe(
             &mut session,
             kind,
@@ -80,9 +121,15 @@ fn a_route_moves_after_its_new_cluster_is_ready_and_before_the_old_one_goes() {
         assert_eq!(answer(&mut session, &new, None), expected);
     }
     // A retry of a request that is under way still finds the old cluster.
-    assert_eq!(session.deadline(Duration::ZERO), Some(CLUSTER_REMOVAL_DELAY));
+    assert_eq!(
+        session.deadline(Duration::ZERO),
+        Some(CLUSTER_REMOVAL_DELAY)
+    );
     for expected in ["clusters -a", ""] {
-        assert_eq!(answer_at(&mut session, &new, None, CLUSTER_REMOVAL_DELAY), expected);
+        assert_eq!(
+            answer_at(&mut session, &new, None, CLUSTER_REMOVAL_DELAY),
+            expected
+        );
     }
 }
 
@@ -92,12 +139,28 @@ fn a_route_does_not_move_to_a_returning_cluster_before_its_endpoints() {
     assert_eq!(answer(&mut session, &back, None), "clusters +b");
     subscribe(&mut session, Endpoints, &["b"], &[]);
     let detour = leading_to("c");
-    assert_eq!(answer(&mut session, &detour, None), "clusters +c endpoints +b");
+    assert_eq!(
+        answer(&mut session, &detour, None),
+        "clusters +c endpoints +b"
+    );
     subscribe(&mut session, Endpoints, &["c"], &[]);
     let Response { kind, nonce, .. } = session.respond(&detour, Duration::ZERO).remove(0);
-    back.add("b", message!(Assignment { cluster_name: "with instances" }).packed().into());
+    back.add(
+        "b",
+        message!(Assignment {
+            cluster_name: "with instances"
+        })
+        .packed()
+        .into(),
+    );
     assert_eq!(answer(&mut session, &back, None), "");
-    session.receive(Request { kind: Some(kind), nonce, ..Request::default() }).unwrap();
+    session
+        .receive(Request {
+            kind: Some(kind),
+            nonce,
+            ..Request::default()
+        })
+        .unwrap();
     for expected in ["endpoints +b", "routes +r"] {
         assert_eq!(answer(&mut session, &back, None), expected);
     }
@@ -110,12 +173,21 @@ fn rejected_routes_keep_their_cluster_until_a_retry_succeeds() {
     answer(&mut session, &new, None);
     assert_eq!(answer(&mut session, &new, Some("no")), "routes +r");
     assert_eq!(answer(&mut session, &new, None), "");
-    assert_eq!(Vec::from_iter(session.rejections()), [(Routes, &"no".to_owned())]);
+    assert_eq!(
+        Vec::from_iter(session.rejections()),
+        [(Routes, &"no".to_owned())]
+    );
     session.retry_rejected();
     for expected in ["routes +r", ""] {
-        assert_eq!(answer_at(&mut session, &new, None, CLUSTER_REMOVAL_DELAY), expected);
+        assert_eq!(
+            answer_at(&mut session, &new, None, CLUSTER_REMOVAL_DELAY),
+            expected
+        );
     }
-    assert_eq!(answer_at(&mut session, &new, None, CLUSTER_REMOVAL_DELAY * 2), "clusters -a");
+    assert_eq!(
+        answer_at(&mut session, &new, None, CLUSTER_REMOVAL_DELAY * 2),
+        "clusters -a"
+    );
     assert_eq!(session.rejections().count(), 0);
 }
 
@@ -123,21 +195,50 @@ fn rejected_routes_keep_their_cluster_until_a_retry_succeeds() {
 fn rejected_resources_go_again_one_by_one_and_then_their_fallback() {
     let (mut session, mut new) = (envoy(false), leading_to("a"));
     let listener = |name: &str| Resource::from(message!(Listener { name }).packed());
-    new.add("bad", Resource { fallback: Some(listener("simple").into()), ..listener("bad") });
+    new.add(
+        "bad",
+        Resource {
+            fallback: Some(listener("simple").into()),
+            ..listener("bad")
+        },
+    );
     new.add("good", listener("good"));
-    for (rejection, expected) in
-        [(Some("no"), "+bad +good"), (Some("no"), "+bad"), (None, "+bad"), (None, "+good")]
-    {
-        assert_eq!(answer(&mut session, &new, rejection), format!("listeners {expected}"));
+    for (rejection, expected) in [
+        (Some("no"), "+bad +good"),
+        (Some("no"), "+bad"),
+        (None, "+bad"),
+        (None, "+good"),
+    ] {
+        assert_eq!(
+            answer(&mut session, &new, rejection),
+            format!("listeners {expected}")
+        );
     }
-    assert_eq!((&*answer(&mut session, &new, None), session.rejections().count()), ("", 1));
+    assert_eq!(
+        (
+            &*answer(&mut session, &new, None),
+            session.rejections().count()
+        ),
+        ("", 1)
+    );
 }
 
 #[test]
 fn a_changed_cluster_is_followed_by_its_endpoints() {
     let mut new = leading_to("a");
-    new.add("a", message!(Cluster { name: "a", lb_policy: 1 }).packed().into());
-    assert_eq!(answer(&mut envoy(false), &new, None), "clusters +a endpoints +a");
+    new.add(
+        "a",
+        message!(Cluster {
+            name: "a",
+            lb_policy: 1
+        })
+        .packed()
+        .into(),
+    );
+    assert_eq!(
+        answer(&mut envoy(false), &new, None),
+        "clusters +a endpoints +a"
+    );
 }
 
 #[test]
@@ -148,9 +249,18 @@ fn a_client_that_reconnects_keeps_what_the_agent_does_not_know() {
         message!(Cluster { name: "a" }).packed(),
         message!(Assignment { cluster_name: "a" }).packed(),
     ] {
-        unsure.add("a", Resource { is_placeholder: true, ..body.into() });
+        unsure.add(
+            "a",
+            Resource {
+                is_placeholder: true,
+                ..body.into()
+            },
+        );
     }
-    assert_eq!(answer(&mut session, &unsure, None), "clusters listeners +l routes +r");
+    assert_eq!(
+        answer(&mut session, &unsure, None),
+        "clusters listeners +l routes +r"
+    );
 }
 
 #[test]
@@ -166,9 +276,11 @@ fn a_client_that_does_not_answer_gets_no_further_versions() {
 fn the_state_of_the_world_repeats_unchanged_clusters() {
     let (mut session, mut both) = (Session::new(Protocol::StateOfTheWorld), leading_to("a"));
     both.extend(&leading_to("b"));
-    for (names, expected) in
-        [(&["a"][..], "clusters +a"), (&["a", "b"], "clusters +a +b"), (&[], "")]
-    {
+    for (names, expected) in [
+        (&["a"][..], "clusters +a"),
+        (&["a", "b"], "clusters +a +b"),
+        (&[], ""),
+    ] {
         subscribe(&mut session, Clusters, names, &[]);
         assert_eq!(answer(&mut session, &both, None), expected);
     }
@@ -178,7 +290,11 @@ fn the_state_of_the_world_repeats_unchanged_clusters() {
 fn too_many_or_too_long_names_are_refused() {
     let many = (0..=NAMES_MAX).map(|number| number.to_string()).collect();
     for subscribe in [many, vec!["x".repeat(NAME_BYTES_MAX + 1)]] {
-        let request = Request { kind: Some(Routes), subscribe, ..Request::default() };
+        let request = Request {
+            kind: Some(Routes),
+            subscribe,
+            ..Request::default()
+        };
         assert!(Session::new(Protocol::Delta).receive(request).is_err());
     }
 }
@@ -209,7 +325,10 @@ fn a_partial_snapshot_replaces_its_own_resources_and_removes_no_other() {
     partial.add("in", message!(Listener { name: "in" }).packed().into());
     let mut session = envoy(true);
     for expected in ["clusters listeners +in", ""] {
-        assert_eq!(answer_at(&mut session, &partial, None, CLUSTER_REMOVAL_DELAY), expected);
+        assert_eq!(
+            answer_at(&mut session, &partial, None, CLUSTER_REMOVAL_DELAY),
+            expected
+        );
     }
     assert!(session.has_accepted(&partial) && session.deadline(Duration::ZERO).is_none());
     let mut moved = Snapshot::default();
@@ -224,7 +343,10 @@ fn the_rejection_of_a_secret_ends_when_nothing_needs_it() {
     let (mut session, mut snapshot) = (envoy(false), leading_to("a"));
     snapshot.add("s", message!(Secret { name: "s" }).packed().into());
     subscribe(&mut session, Secrets, &["s"], &[]);
-    assert_eq!(answer(&mut session, &snapshot, Some("no such file")), "secrets +s");
+    assert_eq!(
+        answer(&mut session, &snapshot, Some("no such file")),
+        "secrets +s"
+    );
     assert!(!session.has_accepted(&snapshot));
     assert_eq!(answer(&mut session, &leading_to("a"), None), "");
     assert!(session.has_accepted(&leading_to("a")));
@@ -234,8 +356,17 @@ fn the_rejection_of_a_secret_ends_when_nothing_needs_it() {
 fn a_rejected_secret_never_comes_twice_in_the_same_bytes() {
     let secret = |name: &str| Resource::from(message!(Secret { name }).packed());
     let (mut session, mut snapshot) = (envoy(false), leading_to("a"));
-    let respelled = Resource { version: secret("s").version, ..secret("./s") };
-    snapshot.add("s", Resource { respelled: Some(respelled.into()), ..secret("s") });
+    let respelled = Resource {
+        version: secret("s").version,
+        ..secret("./s")
+    };
+    snapshot.add(
+        "s",
+        Resource {
+            respelled: Some(respelled.into()),
+            ..secret("s")
+        },
+    );
     subscribe(&mut session, Secrets, &["s"], &[]);
     let missing = Some("no such file");
     for (expected, rejection) in [("s", None), ("./s", missing), ("s", missing), ("./s", None)] {

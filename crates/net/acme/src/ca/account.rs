@@ -23,7 +23,10 @@ pub(crate) async fn open(
     session: &str,
 ) -> Result<Versioned<Account>, AcmeError> {
     let (config, key) = (&shared.config, shared.config.keys.account());
-    let Versioned { value: mut secret, index } = {
+    let Versioned {
+        value: mut secret,
+        index,
+    } = {
         let _turn = shared.account_turn.lock().await;
         loop {
             match read_secret::<AccountSecret>(&shared.cluster, &key, Consistency::Newest).await? {
@@ -33,9 +36,14 @@ pub(crate) async fn open(
         }
     };
     let damaged = |_| AcmeError::Damaged(key.clone());
-    let private_key = KeyPair::from_pem(&secret.key).map_err(damaged)?.serialize_der();
+    let private_key = KeyPair::from_pem(&secret.key)
+        .map_err(damaged)?
+        .serialize_der();
     let (url, directory) = (secret.url.clone(), config.directory.clone());
-    let account = transport.builder().from_parts(url, private_key.into(), directory).await;
+    let account = transport
+        .builder()
+        .from_parts(url, private_key.into(), directory)
+        .await;
     let account = account.map_err(|error| transport.explain(error))?;
     if secret.email != config.email {
         let contact = contact(shared);
@@ -44,7 +52,12 @@ pub(crate) async fn open(
                 secret.email.clone_from(&config.email);
                 shared.require_no_history(&key).await?;
                 // Another order may have done the same.
-                drop(shared.cluster.commit(&[txn::cas(&key, to_json(&secret), index)]).await);
+                drop(
+                    shared
+                        .cluster
+                        .commit(&[txn::cas(&key, to_json(&secret), index)])
+                        .await,
+                );
             }
             // That is no reason to let a certificate expire.
             Err(error) => {
@@ -52,14 +65,21 @@ pub(crate) async fn open(
             }
         }
     }
-    Ok(Versioned { value: account, index })
+    Ok(Versioned {
+        value: account,
+        index,
+    })
 }
 
 /// Deletes the account that was read at this index, unless it has been replaced.
 pub(crate) async fn forget(shared: &Shared, index: u64) -> Result<(), AcmeError> {
     let key = shared.config.keys.account();
     shared.require_no_history(&key).await?;
-    match shared.cluster.commit(&[txn::check_index(&key, index), txn::delete(&key)]).await {
+    match shared
+        .cluster
+        .commit(&[txn::check_index(&key, index), txn::delete(&key)])
+        .await
+    {
         Err(AcmeError::Conflict(_)) => Ok(()),
         outcome => outcome,
     }
@@ -74,7 +94,10 @@ async fn create_alone(
 ) -> Result<(), AcmeError> {
     let (keys, cluster) = (&shared.config.keys, &shared.cluster);
     shared.require_no_history(&keys.account()).await?;
-    match cluster.commit(&[lock(&keys.account_lock(), Vec::new(), session)]).await {
+    match cluster
+        .commit(&[lock(&keys.account_lock(), Vec::new(), session)])
+        .await
+    {
         Err(AcmeError::Conflict(_)) => {
             sleep(LOCK_PAUSE).await;
             return Ok(());
@@ -82,16 +105,24 @@ async fn create_alone(
         outcome => outcome?,
     }
     let created = async {
-        if cluster.read(&keys.account(), Consistency::Newest).await?.is_none() {
+        if cluster
+            .read(&keys.account(), Consistency::Newest)
+            .await?
+            .is_none()
+        {
             let secret = create(shared, transport).await?;
-            cluster.commit(&[txn::cas(keys.account(), to_json(&secret), 0)]).await?;
+            cluster
+                .commit(&[txn::cas(keys.account(), to_json(&secret), 0)])
+                .await?;
             tracing::info!(account = secret.url, "created an account at the CA");
         }
         Ok(())
     }
     .await;
-    let unlock =
-        [txn::check_session(keys.account_lock(), session), txn::delete(keys.account_lock())];
+    let unlock = [
+        txn::check_session(keys.account_lock(), session),
+        txn::delete(keys.account_lock()),
+    ];
     let unlocked = cluster.commit(&unlock).await;
     created.and(unlocked)
 }
@@ -105,14 +136,25 @@ async fn create(shared: &Shared, transport: &Transport) -> Result<AccountSecret,
         only_return_existing: false,
     };
     let external = config.external_account.as_ref();
-    let created = transport.builder().create(&new, config.directory.clone(), external).await;
+    let created = transport
+        .builder()
+        .create(&new, config.directory.clone(), external)
+        .await;
     let (account, credentials) = created.map_err(|error| transport.explain(error))?;
     let key = KeyPair::try_from(credentials.private_key())
         .map_err(|error| AcmeError::Outage(error.to_string()))?;
     let (url, email) = (account.id().to_owned(), config.email.clone());
-    Ok(AccountSecret { url, email, key: key.serialize_pem() })
+    Ok(AccountSecret {
+        url,
+        email,
+        key: key.serialize_pem(),
+    })
 }
 
 fn contact(shared: &Shared) -> Option<String> {
-    shared.config.email.as_ref().map(|email| format!("mailto:{email}"))
+    shared
+        .config
+        .email
+        .as_ref()
+        .map(|email| format!("mailto:{email}"))
 }

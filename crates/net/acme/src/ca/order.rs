@@ -32,8 +32,14 @@ pub(crate) async fn place(
     let identifiers = [Identifier::Dns(name.to_owned())];
     if let Some((authority, serial)) = replaced.and_then(|id| id.split_once('.')) {
         let (authority_key_identifier, serial) = (authority.into(), serial.into());
-        let replaced = CertificateIdentifier { authority_key_identifier, serial };
-        let error = match account.new_order(&NewOrder::new(&identifiers).replaces(replaced)).await {
+        let replaced = CertificateIdentifier {
+            authority_key_identifier,
+            serial,
+        };
+        let error = match account
+            .new_order(&NewOrder::new(&identifiers).replaces(replaced))
+            .await
+        {
             Ok(order) => return Ok(order),
             Err(error) => error,
         };
@@ -46,7 +52,10 @@ pub(crate) async fn place(
             return Err(transport.explain(error));
         }
     }
-    account.new_order(&NewOrder::new(&identifiers)).await.map_err(|error| transport.explain(error))
+    account
+        .new_order(&NewOrder::new(&identifiers))
+        .await
+        .map_err(|error| transport.explain(error))
 }
 
 /// None if the CA no longer has the order, or it belongs to an earlier account.
@@ -55,7 +64,11 @@ pub(crate) async fn find(
     transport: &Transport,
     url: String,
 ) -> Result<Option<Order>, AcmeError> {
-    match account.order(url).await.map_err(|error| transport.explain(error)) {
+    match account
+        .order(url)
+        .await
+        .map_err(|error| transport.explain(error))
+    {
         Ok(order) => Ok(Some(order)),
         Err(AcmeError::Refusal(_)) if is_verdict(transport.last_response().status) => Ok(None),
         Err(error) => Err(error),
@@ -73,13 +86,18 @@ pub(crate) async fn challenge(
         return Ok(None);
     }
     let mut authorizations = order.authorizations();
-    let Some(authorization) = authorizations.next().await else { return Ok(None) };
+    let Some(authorization) = authorizations.next().await else {
+        return Ok(None);
+    };
     let mut authorization = authorization.map_err(|error| transport.explain(error))?;
     if authorization.status != AuthorizationStatus::Pending {
         return Ok(None);
     }
     let offered = |kind: ChallengeKind| {
-        let found = authorization.challenges.iter().find(|it| it.r#type == type_of(kind));
+        let found = authorization
+            .challenges
+            .iter()
+            .find(|it| it.r#type == type_of(kind));
         found.map(|challenge| (kind, challenge.status))
     };
     let offers = kinds.iter().filter_map(|kind| offered(*kind));
@@ -88,7 +106,11 @@ pub(crate) async fn challenge(
     let (kind, _) = chosen.ok_or_else(none)?;
     let challenge = authorization.challenge(type_of(kind)).ok_or_else(none)?;
     let answer = challenge.key_authorization().as_str().to_owned();
-    Ok(Some(OpenChallenge { kind, token: challenge.token.clone(), answer }))
+    Ok(Some(OpenChallenge {
+        kind,
+        token: challenge.token.clone(),
+        answer,
+    }))
 }
 
 pub(crate) async fn request_validation(
@@ -97,7 +119,9 @@ pub(crate) async fn request_validation(
     kind: ChallengeKind,
 ) -> Result<(), AcmeError> {
     let mut authorizations = order.authorizations();
-    let Some(Ok(mut authorization)) = authorizations.next().await else { return Ok(()) };
+    let Some(Ok(mut authorization)) = authorizations.next().await else {
+        return Ok(());
+    };
     let challenge = authorization.challenge(type_of(kind));
     let Some(mut challenge) = challenge.filter(|it| it.status == ChallengeStatus::Pending) else {
         return Ok(());
@@ -115,11 +139,20 @@ pub(crate) async fn wait(
     transport: &Transport,
 ) -> Result<OrderStatus, AcmeError> {
     let mut pause = POLL_PAUSE_MIN;
-    while matches!(order.state().status, OrderStatus::Pending | OrderStatus::Processing) {
-        let asked = transport.last_response().retry_after_ms.map(Duration::from_millis);
+    while matches!(
+        order.state().status,
+        OrderStatus::Pending | OrderStatus::Processing
+    ) {
+        let asked = transport
+            .last_response()
+            .retry_after_ms
+            .map(Duration::from_millis);
         sleep(pause.max(asked.unwrap_or_default())).await;
         pause = POLL_PAUSE_MAX.min(pause * 3 / 2);
-        order.refresh().await.map_err(|error| transport.explain(error))?;
+        order
+            .refresh()
+            .await
+            .map_err(|error| transport.explain(error))?;
     }
     Ok(order.state().status)
 }
@@ -135,7 +168,10 @@ pub(crate) async fn finalize(
         params.serialize_request(key)
     });
     let request = request.map_err(|error| AcmeError::Outage(error.to_string()))?;
-    order.finalize_csr(request.der()).await.map_err(|error| transport.explain(error))?;
+    order
+        .finalize_csr(request.der())
+        .await
+        .map_err(|error| transport.explain(error))?;
     wait(order, transport).await.map(drop)
 }
 
@@ -152,7 +188,10 @@ pub(crate) async fn certificate(
             None => AcmeError::Refusal(of_order.unwrap_or_else(|| "the order has expired".into())),
         });
     }
-    let chain = order.certificate().await.map_err(|error| transport.explain(error))?;
+    let chain = order
+        .certificate()
+        .await
+        .map_err(|error| transport.explain(error))?;
     chain.ok_or_else(|| AcmeError::Outage("it has not signed the certificate".to_owned()))
 }
 
@@ -160,17 +199,32 @@ pub(crate) async fn certificate(
 pub(crate) fn describe(secret: &CertificateSecret, now_ms: u64) -> Result<Issued, AcmeError> {
     let unusable = || AcmeError::Refusal("its certificate is damaged, or for another key".into());
     let Certificate { key, info } = Certificate::parse(secret).ok_or_else(unusable)?;
-    let id = key.cert.first().and_then(|leaf| CertificateIdentifier::try_from(leaf).ok());
-    let to_ms = |time_s: i64| u64::try_from(time_s).unwrap_or_default().saturating_mul(1000);
+    let id = key
+        .cert
+        .first()
+        .and_then(|leaf| CertificateIdentifier::try_from(leaf).ok());
+    let to_ms = |time_s: i64| {
+        u64::try_from(time_s)
+            .unwrap_or_default()
+            .saturating_mul(1000)
+    };
     let validity_ms = to_ms(info.not_before_s)..to_ms(info.not_after_s);
-    Ok(Issued::new(info.serial, validity_ms, id.map(|id| id.to_string()), now_ms))
+    Ok(Issued::new(
+        info.serial,
+        validity_ms,
+        id.map(|id| id.to_string()),
+        now_ms,
+    ))
 }
 
 async fn validation_error(order: &mut Order) -> Option<String> {
     let mut authorizations = order.authorizations();
     let mut authorization = authorizations.next().await?.ok()?;
     let challenges = &authorization.refresh().await.ok()?.challenges;
-    challenges.iter().find_map(|challenge| challenge.error.as_ref()).map(detail)
+    challenges
+        .iter()
+        .find_map(|challenge| challenge.error.as_ref())
+        .map(detail)
 }
 
 /// True if the same request would be refused later too.

@@ -36,17 +36,25 @@ pub(crate) async fn renewal_window(
     directory: &str,
     renewal_id: &str,
 ) -> Result<Option<Range<u64>>, AcmeError> {
-    let Directory { renewal_info: Some(url) } = get(transport, directory).await? else {
+    let Directory {
+        renewal_info: Some(url),
+    } = get(transport, directory).await?
+    else {
         return Ok(None);
     };
     let url = format!("{}/{renewal_id}", url.trim_end_matches('/'));
     let Window { start, end } = get::<RenewalInfo>(transport, &url).await?.suggested_window;
-    Ok(start.unix_ms().zip(end.unix_ms()).map(|(start_ms, end_ms)| start_ms..end_ms))
+    Ok(start
+        .unix_ms()
+        .zip(end.unix_ms())
+        .map(|(start_ms, end_ms)| start_ms..end_ms))
 }
 
 async fn get<T: DeserializeOwned>(transport: &Transport, url: &str) -> Result<T, AcmeError> {
     let exchange = async {
-        let response = transport.send(Request::get(url).body(Bytes::new())?).await?;
+        let response = transport
+            .send(Request::get(url).body(Bytes::new())?)
+            .await?;
         Ok::<T, instant_acme::Error>(serde_json::from_slice(response.body())?)
     };
     exchange.await.map_err(|error| transport.explain(error))

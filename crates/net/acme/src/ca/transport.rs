@@ -19,7 +19,10 @@ use tribune_client::tls::Credentials;
 use crate::error::AcmeError;
 
 /// A chain of certificates has a few kilobytes.
-const LIMITS: Limits = Limits { time: Duration::from_secs(30), bytes: 64 << 10 };
+const LIMITS: Limits = Limits {
+    time: Duration::from_secs(30),
+    bytes: 64 << 10,
+};
 /// The CA's messages go into shared keys and logs.
 const DETAIL_CHARS_MAX: usize = 500;
 
@@ -38,7 +41,10 @@ pub(crate) struct LastResponse {
 
 impl Transport {
     pub fn new(trusted: Arc<Credentials>) -> Transport {
-        Transport { trusted, last: Arc::default() }
+        Transport {
+            trusted,
+            last: Arc::default(),
+        }
     }
 
     pub fn builder(&self) -> AccountBuilder {
@@ -52,9 +58,15 @@ impl Transport {
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
         let response = outside::send(request, &self.trusted, LIMITS).await;
         let last = response.as_ref().map(|response| {
-            let text = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+            let text = response
+                .headers()
+                .get(RETRY_AFTER)
+                .and_then(|value| value.to_str().ok());
             let retry_after_ms = text.and_then(|text| pause_ms(text, SystemTime::now()));
-            LastResponse { status: response.status(), retry_after_ms }
+            LastResponse {
+                status: response.status(),
+                retry_after_ms,
+            }
         });
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last.unwrap_or_default();
         response.map_err(Error::Other)
@@ -76,14 +88,22 @@ impl HttpClient for Transport {
             let (mut head, body) = request.into_parts();
             let Ok(body) = body.collect().await;
             // RFC 8555 asks for the name of the program, and that of its library.
-            let library = head.headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
+            let library = head
+                .headers
+                .get(USER_AGENT)
+                .and_then(|value| value.to_str().ok());
             if let Ok(both) = format!("{} {}", *OWN_USER_AGENT, library.unwrap_or_default()).parse()
             {
                 head.headers.insert(USER_AGENT, both);
             }
-            let response = transport.send(Request::from_parts(head, body.to_bytes())).await?;
+            let response = transport
+                .send(Request::from_parts(head, body.to_bytes()))
+                .await?;
             let (parts, body) = response.into_parts();
-            Ok(BytesResponse { parts, body: Box::new(body) })
+            Ok(BytesResponse {
+                parts,
+                body: Box::new(body),
+            })
         })
     }
 }
@@ -109,17 +129,31 @@ fn classify(error: &Error, status: StatusCode) -> AcmeError {
 ///
 /// Source: RFC 8555, section 7.3.6.
 fn is_about_deactivated_account(problem: &Problem) -> bool {
-    let detail = problem.detail.as_deref().unwrap_or_default().to_ascii_lowercase();
+    let detail = problem
+        .detail
+        .as_deref()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
     detail.contains("account") && detail.contains("deactivated")
 }
 
 fn kind(problem: &Problem) -> &str {
-    problem.r#type.as_deref().and_then(|name| name.rsplit(':').next()).unwrap_or_default()
+    problem
+        .r#type
+        .as_deref()
+        .and_then(|name| name.rsplit(':').next())
+        .unwrap_or_default()
 }
 
 pub(super) fn detail(problem: &Problem) -> String {
     let parts = problem.subproblems.iter().map(|part| &part.detail);
-    let details = Vec::from_iter([&problem.detail].into_iter().chain(parts).flatten().cloned());
+    let details = Vec::from_iter(
+        [&problem.detail]
+            .into_iter()
+            .chain(parts)
+            .flatten()
+            .cloned(),
+    );
     shorten(&format!("{} ({})", details.join(": "), kind(problem)))
 }
 
@@ -132,7 +166,11 @@ fn shorten(text: &str) -> String {
 fn pause_ms(text: &str, now: SystemTime) -> Option<u64> {
     match text.trim().parse::<u64>() {
         Ok(seconds) => Some(seconds.saturating_mul(1000)),
-        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok().map(whole_ms),
+        Err(_) => httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(now)
+            .ok()
+            .map(whole_ms),
     }
 }
 
@@ -145,7 +183,10 @@ mod tests {
         let pause_ms = |text| pause_ms(text, SystemTime::UNIX_EPOCH + Duration::from_secs(30));
         assert_eq!(pause_ms("122400"), Some(122_400_000));
         assert_eq!(pause_ms("Thu, 01 Jan 1970 00:01:00 GMT"), Some(30_000));
-        assert_eq!([pause_ms("Thu, 01 Jan 1970 00:00:00 GMT"), pause_ms("-1")], [None, None]);
+        assert_eq!(
+            [pause_ms("Thu, 01 Jan 1970 00:00:00 GMT"), pause_ms("-1")],
+            [None, None]
+        );
     }
 
     #[test]
@@ -153,7 +194,12 @@ mod tests {
         let is_replaced = |detail: &str| {
             let r#type = Some("urn:ietf:params:acme:error:unauthorized".to_owned());
             let detail = Some(detail.to_owned());
-            let problem = Problem { r#type, detail, status: None, subproblems: Vec::new() };
+            let problem = Problem {
+                r#type,
+                detail,
+                status: None,
+                subproblems: Vec::new(),
+            };
             classify(&problem.into(), StatusCode::UNAUTHORIZED) == AcmeError::NoAccount
         };
         assert!(is_replaced("Account has been deactivated"));
@@ -165,12 +211,29 @@ mod tests {
         let text = |name: &str, status: u16| {
             let r#type = Some(format!("urn:ietf:params:acme:error:{name}"));
             let detail = Some("a\nb".to_owned());
-            let problem = Problem { r#type, detail, status: None, subproblems: Vec::new() };
+            let problem = Problem {
+                r#type,
+                detail,
+                status: None,
+                subproblems: Vec::new(),
+            };
             classify(&problem.into(), status.try_into().unwrap()).to_string()
         };
-        assert_eq!(text("rateLimited", 429), "the CA refuses: a b (rateLimited)");
-        assert_eq!(text("rateLimited", 503), "the CA is not available: a b (rateLimited)");
-        assert_eq!(text("badNonce", 400), "the CA is not available: a b (badNonce)");
-        assert_eq!(text("accountDoesNotExist", 400), AcmeError::NoAccount.to_string());
+        assert_eq!(
+            text("rateLimited", 429),
+            "the CA refuses: a b (rateLimited)"
+        );
+        assert_eq!(
+            text("rateLimited", 503),
+            "the CA is not available: a b (rateLimited)"
+        );
+        assert_eq!(
+            text("badNonce", 400),
+            "the CA is not available: a b (badNonce)"
+        );
+        assert_eq!(
+            text("accountDoesNotExist", 400),
+            AcmeError::NoAccount.to_string()
+        );
     }
 }

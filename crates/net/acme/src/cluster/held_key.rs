@@ -66,7 +66,12 @@ impl HeldKey {
             retry_pause_max,
             holding: holding.clone(),
         };
-        HeldKey { cluster, value, holding, task: tokio::spawn(boxed(holder.run(values))) }
+        HeldKey {
+            cluster,
+            value,
+            holding,
+            task: tokio::spawn(boxed(holder.run(values))),
+        }
     }
 
     pub fn set(&self, new: Option<Vec<u8>>) {
@@ -125,14 +130,26 @@ impl Holder {
             let error = self.hold(&mut session, &value, is_written).await.err();
             let is_current = error.is_none();
             written = is_current.then_some(value);
-            failures = if is_current { 0 } else { failures.saturating_add(1) };
+            failures = if is_current {
+                0
+            } else {
+                failures.saturating_add(1)
+            };
             let error = error.filter(|error| {
                 failures > QUIET_FAILURES_MAX || matches!(error, AcmeError::Denied(_))
             });
-            self.publish(Holding { session: session.clone(), is_current, error });
+            self.publish(Holding {
+                session: session.clone(),
+                is_current,
+                error,
+            });
             let factor = 2_u32.saturating_pow(failures.saturating_sub(QUIET_FAILURES_MAX));
             let retry_pause = RETRY_PAUSE.saturating_mul(factor).min(self.retry_pause_max);
-            let pause = if is_current { RENEWAL_PAUSE } else { retry_pause };
+            let pause = if is_current {
+                RENEWAL_PAUSE
+            } else {
+                retry_pause
+            };
             tokio::select! {
                 () = sleep(pause) => {}
                 Ok(()) = values.changed() => {}
@@ -155,10 +172,18 @@ impl Holder {
         };
         let key = format!("{}{id}", self.folder);
         // Somebody may have deleted it. The check is a read, and so adds nothing to the log.
-        if is_written && self.cluster.commit(&[txn::check_session(&key, &id)]).await.is_ok() {
+        if is_written
+            && self
+                .cluster
+                .commit(&[txn::check_session(&key, &id)])
+                .await
+                .is_ok()
+        {
             return Ok(());
         }
-        self.cluster.commit(&[lock(&key, value.to_vec(), &id)]).await
+        self.cluster
+            .commit(&[lock(&key, value.to_vec(), &id)])
+            .await
     }
 
     async fn create(&self) -> Result<String, AcmeError> {
@@ -168,7 +193,9 @@ impl Holder {
         }
         match answer.status {
             200 => Ok(decode::<SessionCreated>(&answer)?.id),
-            403 => Err(AcmeError::Denied("session write permission for its node".to_owned())),
+            403 => Err(AcmeError::Denied(
+                "session write permission for its node".to_owned(),
+            )),
             _ => Err(unexpected(&answer)),
         }
     }
@@ -182,12 +209,17 @@ impl Holder {
             behavior: "delete".to_owned(),
             ..SessionCreate::with_ttl(ttl)
         };
-        self.cluster.put("/v1/session/create".to_owned(), to_json(&session)).await
+        self.cluster
+            .put("/v1/session/create".to_owned(), to_json(&session))
+            .await
     }
 
     /// False if the session has ended, or the token may no longer use it.
     async fn renew(&self, id: &str) -> Result<bool, AcmeError> {
-        let answer = self.cluster.put(format!("/v1/session/renew/{id}"), Vec::new()).await?;
+        let answer = self
+            .cluster
+            .put(format!("/v1/session/renew/{id}"), Vec::new())
+            .await?;
         match answer.status {
             200 => Ok(true),
             403 | 404 => Ok(false),
@@ -199,7 +231,10 @@ impl Holder {
     fn publish(&self, new: Holding) {
         let old = self.holding.borrow().clone();
         let kind = |holding: &Holding| {
-            let refusal = holding.error.clone().filter(|it| matches!(it, AcmeError::Denied(_)));
+            let refusal = holding
+                .error
+                .clone()
+                .filter(|it| matches!(it, AcmeError::Denied(_)));
             (holding.error.as_ref().map(std::mem::discriminant), refusal)
         };
         if let Some(error) = new.error.as_ref().filter(|_| kind(&old) != kind(&new)) {
@@ -214,7 +249,9 @@ impl Holder {
 /// The value of `session_ttl_min`, if the answer refuses a TTL. To read the setting itself would
 /// need another permission.
 fn shortest_ttl(answer: &Fetched) -> Option<Duration> {
-    let (_, refusal) = str::from_utf8(&answer.body).ok()?.split_once("Invalid Session TTL")?;
+    let (_, refusal) = str::from_utf8(&answer.body)
+        .ok()?
+        .split_once("Invalid Session TTL")?;
     let (shortest, _) = refusal.split_once('[')?.1.split_once('=')?;
     shortest.parse().ok().map(GoDuration::to_std)
 }

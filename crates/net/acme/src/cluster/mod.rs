@@ -52,38 +52,61 @@ impl Cluster {
     }
 
     pub fn of_client(client: Client) -> Cluster {
-        Cluster::new(move |ClusterRequest { method, target, body }| {
-            let client = client.clone();
-            async move {
-                if method == Method::GET {
-                    return raw::fetch(&client, target).await;
+        Cluster::new(
+            move |ClusterRequest {
+                      method,
+                      target,
+                      body,
+                  }| {
+                let client = client.clone();
+                async move {
+                    if method == Method::GET {
+                        return raw::fetch(&client, target).await;
+                    }
+                    let (status, body) = match client.put(&target, body).await {
+                        Ok(body) => (200, body),
+                        Err(Error::Status { status, body }) => (status, body.into()),
+                        Err(error) => return Err(error),
+                    };
+                    Ok(Fetched {
+                        status,
+                        index: 0,
+                        is_filtered: false,
+                        body,
+                    })
                 }
-                let (status, body) = match client.put(&target, body).await {
-                    Ok(body) => (200, body),
-                    Err(Error::Status { status, body }) => (status, body.into()),
-                    Err(error) => return Err(error),
-                };
-                Ok(Fetched { status, index: 0, is_filtered: false, body })
-            }
-        })
+            },
+        )
     }
 
     async fn send(&self, request: ClusterRequest, wait: Duration) -> Result<Fetched, AcmeError> {
         match timeout(wait + ANSWER_TIME_MAX, self.0(request)).await {
-            Ok(Ok(answer)) if is_token_unknown(&answer) => {
-                Err(AcmeError::Denied("to be replaced, since the servers do not know it".into()))
-            }
+            Ok(Ok(answer)) if is_token_unknown(&answer) => Err(AcmeError::Denied(
+                "to be replaced, since the servers do not know it".into(),
+            )),
             Ok(answer) => answer.map_err(|error| AcmeError::Cluster(error.to_string())),
             Err(_) => Err(AcmeError::Cluster("the request has timed out".to_owned())),
         }
     }
 
     async fn get(&self, target: String, wait: Duration) -> Result<Fetched, AcmeError> {
-        self.send(ClusterRequest { method: Method::GET, target, body: Bytes::new() }, wait).await
+        self.send(
+            ClusterRequest {
+                method: Method::GET,
+                target,
+                body: Bytes::new(),
+            },
+            wait,
+        )
+        .await
     }
 
     async fn put(&self, target: String, body: Vec<u8>) -> Result<Fetched, AcmeError> {
-        let request = ClusterRequest { method: Method::PUT, target, body: body.into() };
+        let request = ClusterRequest {
+            method: Method::PUT,
+            target,
+            body: body.into(),
+        };
         self.send(request, Duration::ZERO).await
     }
 
@@ -92,7 +115,9 @@ impl Cluster {
         key: &str,
         consistency: Consistency,
     ) -> Result<Option<KvPair>, AcmeError> {
-        let answer = self.get(format!("/v1/kv/{key}?{consistency}"), Duration::ZERO).await?;
+        let answer = self
+            .get(format!("/v1/kv/{key}?{consistency}"), Duration::ZERO)
+            .await?;
         Ok(pairs(&answer, key)?.pop())
     }
 
@@ -120,7 +145,9 @@ impl Cluster {
             200 => Ok(()),
             403 => Err(denied(0)),
             409 => {
-                let refusal = decode::<TxnAnswer>(&answer).ok().and_then(|it| it.errors?.pop());
+                let refusal = decode::<TxnAnswer>(&answer)
+                    .ok()
+                    .and_then(|it| it.errors?.pop());
                 Err(match refusal {
                     Some(error) if error.what.contains("Permission denied") => {
                         denied(error.op_index.try_into().unwrap_or_default())
@@ -185,7 +212,9 @@ fn is_token_unknown(answer: &Fetched) -> bool {
 
 fn denied_key(key: &str) -> AcmeError {
     let folder = key.rsplit_once('/').map_or(key, |(folder, _)| folder);
-    AcmeError::Denied(format!("write permission for a key_prefix that covers \"{folder}/\""))
+    AcmeError::Denied(format!(
+        "write permission for a key_prefix that covers \"{folder}/\""
+    ))
 }
 
 /// Only for a status other than 200.

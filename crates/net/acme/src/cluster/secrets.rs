@@ -14,10 +14,15 @@ pub(crate) async fn read_secret<T: DeserializeOwned>(
     key: &str,
     consistency: Consistency,
 ) -> Result<Option<Versioned<T>>, AcmeError> {
-    let Some(pair) = cluster.read(key, consistency).await? else { return Ok(None) };
+    let Some(pair) = cluster.read(key, consistency).await? else {
+        return Ok(None);
+    };
     let value =
         serde_json::from_slice(&pair.value.0).map_err(|_| AcmeError::Damaged(key.to_owned()))?;
-    Ok(Some(Versioned { value, index: pair.modify_index }))
+    Ok(Some(Versioned {
+        value,
+        index: pair.modify_index,
+    }))
 }
 
 /// Must succeed before each write or deletion of such a key, since both put the old value into
@@ -30,10 +35,15 @@ pub(crate) async fn require_no_history(
     if is_history_off(cluster, key).await? {
         return Ok(());
     }
-    let answer = cluster.put(format!("/v1/kv-limits/{prefix}?history=0"), Vec::new()).await?;
+    let answer = cluster
+        .put(format!("/v1/kv-limits/{prefix}?history=0"), Vec::new())
+        .await?;
     let reason = match answer.status {
         200 if is_history_off(cluster, key).await? => {
-            tracing::info!(prefix, "turned off the history of the keys that hold private keys");
+            tracing::info!(
+                prefix,
+                "turned off the history of the keys that hold private keys"
+            );
             return Ok(());
         }
         200 => "a longer prefix has limits of its own, which must be removed".to_owned(),
@@ -42,13 +52,18 @@ pub(crate) async fn require_no_history(
         500.. => return Err(unexpected(&answer)),
         _ => String::from_utf8_lossy(&answer.body).trim().to_owned(),
     };
-    Err(AcmeError::History { prefix: prefix.to_owned(), reason })
+    Err(AcmeError::History {
+        prefix: prefix.to_owned(),
+        reason,
+    })
 }
 
 /// Asks for the key's past, because the limits themselves need operator permission. The servers
 /// never reword this refusal.
 async fn is_history_off(cluster: &Cluster, key: &str) -> Result<bool, AcmeError> {
-    let answer = cluster.get(format!("/v1/kv/{key}?at=1&consistent"), Duration::ZERO).await?;
+    let answer = cluster
+        .get(format!("/v1/kv/{key}?at=1&consistent"), Duration::ZERO)
+        .await?;
     match answer.status {
         400 => Ok(answer.body.trim_ascii().ends_with(b"\" is off")),
         200 | 404 => Ok(false),
@@ -72,9 +87,18 @@ mod tests {
         let answers = Mutex::new(answers.iter());
         let cluster = Cluster::new(move |_| {
             let &(status, body) = answers.lock().unwrap().next().unwrap();
-            async move { Ok(Fetched { status, index: 1, is_filtered: false, body: body.into() }) }
+            async move {
+                Ok(Fetched {
+                    status,
+                    index: 1,
+                    is_filtered: false,
+                    body: body.into(),
+                })
+            }
         });
-        require_no_history(&cluster, "p/", "p/key").await.map_err(|error| error.to_string())
+        require_no_history(&cluster, "p/", "p/key")
+            .await
+            .map_err(|error| error.to_string())
     }
 
     #[tokio::test]
@@ -84,12 +108,18 @@ mod tests {
         let refusals: [(&'static [_], _); 4] = [
             (&[(404, ""), (403, "")], "operator write"),
             (&[(200, "secret"), (404, "")], "must be upgraded"),
-            (&[(400, "too old"), (200, "true"), (400, "too old")], "a longer prefix"),
+            (
+                &[(400, "too old"), (200, "true"), (400, "too old")],
+                "a longer prefix",
+            ),
             (&[(500, "No cluster leader")], "No cluster leader"),
         ];
         for (answers, expected) in refusals {
             let error = outcome(answers).await.unwrap_err();
-            assert!(error.contains(expected) && !error.contains("secret"), "{error}");
+            assert!(
+                error.contains(expected) && !error.contains("secret"),
+                "{error}"
+            );
         }
     }
 }

@@ -22,17 +22,25 @@ impl Ages {
     pub fn observe(&mut self, snapshot: &Snapshot, elapsed_ms: u64) {
         self.elapsed_ms = elapsed_ms;
         self.first_seen.retain(|name, seen| {
-            snapshot.names.get(name).is_some_and(|record| record.index == seen.index)
+            snapshot
+                .names
+                .get(name)
+                .is_some_and(|record| record.index == seen.index)
         });
         for (name, record) in &snapshot.names {
             if !self.first_seen.contains_key(name) {
-                let seen = FirstSeen { index: record.index, at_ms: elapsed_ms };
+                let seen = FirstSeen {
+                    index: record.index,
+                    at_ms: elapsed_ms,
+                };
                 self.first_seen.insert(name.clone(), seen);
             }
         }
     }
 
     pub fn age_ms(&self, name: &str) -> u64 {
-        self.first_seen.get(name).map_or(0, |seen| self.elapsed_ms.saturating_sub(seen.at_ms))
+        self.first_seen
+            .get(name)
+            .map_or(0, |seen| self.elapsed_ms.saturating_sub(seen.at_ms))
     }
 }

@@ -27,8 +27,14 @@ const REFUSAL_PAUSES_MS: &[u64] = &[
     DAY_MS,
 ];
 /// The next attempt continues the same order, so these use up no limit.
-const OUTAGE_PAUSES_MS: &[u64] =
-    &[SECOND_MS, 5 * SECOND_MS, 15 * SECOND_MS, MINUTE_MS, 3 * MINUTE_MS, 10 * MINUTE_MS];
+const OUTAGE_PAUSES_MS: &[u64] = &[
+    SECOND_MS,
+    5 * SECOND_MS,
+    15 * SECOND_MS,
+    MINUTE_MS,
+    3 * MINUTE_MS,
+    10 * MINUTE_MS,
+];
 /// A failure is reported once the pause after it is longer than this.
 const QUICK_PAUSE_MS_MAX: u64 = 10 * SECOND_MS;
 /// No limit of the CA lasts longer.
@@ -61,7 +67,10 @@ impl NameRecord {
         let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
         let remaining_ms = pause_length_ms.saturating_sub(age_ms);
         let pause_end_ms = self.retry_ms.min(now_ms.saturating_add(remaining_ms));
-        self.certificate.as_ref().map_or(0, |issued| issued.due_ms(now_ms)).max(pause_end_ms)
+        self.certificate
+            .as_ref()
+            .map_or(0, |issued| issued.due_ms(now_ms))
+            .max(pause_end_ms)
     }
 
     pub fn order_kind(&self) -> OrderKind {
@@ -106,9 +115,18 @@ impl NameRecord {
     }
 
     pub fn succeed(&mut self, issued: Issued) {
-        let NameRecord { last_attempt_ms, challenge, .. } = *self;
+        let NameRecord {
+            last_attempt_ms,
+            challenge,
+            ..
+        } = *self;
         let certificate = Some(issued);
-        *self = NameRecord { certificate, last_attempt_ms, challenge, ..NameRecord::default() };
+        *self = NameRecord {
+            certificate,
+            last_attempt_ms,
+            challenge,
+            ..NameRecord::default()
+        };
     }
 
     /// The challenges of a balancer in the order in which to use them.
@@ -120,5 +138,9 @@ impl NameRecord {
 }
 
 fn pause_ms(pauses_ms: &[u64], earlier_failures: usize) -> u64 {
-    pauses_ms.get(earlier_failures).or(pauses_ms.last()).copied().unwrap_or_default()
+    pauses_ms
+        .get(earlier_failures)
+        .or(pauses_ms.last())
+        .copied()
+        .unwrap_or_default()
 }

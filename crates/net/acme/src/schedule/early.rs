@@ -92,7 +92,8 @@ impl FailedValidations {
         let earlier_debt_ms = self.forgiven_at_ms.saturating_sub(now_ms).min(DEBT_MS_MAX);
         let debt_ms = earlier_debt_ms + DEBT_PER_FAILURE_MS;
         self.forgiven_at_ms = now_ms + debt_ms;
-        self.ports.extend(validation_ports(attempt.ports).map(|(port, _)| port));
+        self.ports
+            .extend(validation_ports(attempt.ports).map(|(port, _)| port));
 
         let allowed_at_ms = now_ms + wait_for_room_ms(debt_ms, 1).max(attempt.retry_after_ms);
         // While a port may still move to the balancer, clients leave one validation for that move.
@@ -100,13 +101,19 @@ impl FailedValidations {
         let room_at_ms = now_ms + wait_for_room_ms(debt_ms, 1 + reserved_failures);
         let visit_at_ms = visit_pause_ms(debt_ms, refusals)
             .map(|pause_ms| (now_ms + pause_ms).max(allowed_at_ms).max(room_at_ms));
-        self.last = Some(LastFailure { allowed_at_ms, visit_at_ms, was_early: attempt.was_early });
+        self.last = Some(LastFailure {
+            allowed_at_ms,
+            visit_at_ms,
+            was_early: attempt.was_early,
+        });
         allowed_at_ms
     }
 
     /// True if a client that asks for the certificate can cause an early retry.
     pub fn awaits_visit(&self) -> bool {
-        self.last.as_ref().is_some_and(|last| last.visit_at_ms.is_some())
+        self.last
+            .as_ref()
+            .is_some_and(|last| last.visit_at_ms.is_some())
     }
 
     pub fn early_retry(&self, signs: Signs<'_>) -> Option<EarlyRetry> {
@@ -123,7 +130,11 @@ impl FailedValidations {
             return None;
         }
         // The client has reached the port for HTTPS. If that did not help, the other port is next.
-        let challenge = if last.was_early { None } else { Some(ChallengeKind::TlsAlpn01) };
+        let challenge = if last.was_early {
+            None
+        } else {
+            Some(ChallengeKind::TlsAlpn01)
+        };
         Some(EarlyRetry {
             at_ms: last.visit_at_ms?,
             challenge,
@@ -146,10 +157,15 @@ fn visit_pause_ms(debt_ms: u64, refusals: usize) -> Option<u64> {
     }
     let counted_failures = debt_ms.div_ceil(DEBT_PER_FAILURE_MS);
     let position = usize::try_from(counted_failures.saturating_sub(1)).ok()?;
-    VISIT_PAUSES_MS.get(position).or(VISIT_PAUSES_MS.last()).copied()
+    VISIT_PAUSES_MS
+        .get(position)
+        .or(VISIT_PAUSES_MS.last())
+        .copied()
 }
 
 /// Selects the ports at which the CA validates, and pairs each with its challenge.
 fn validation_ports(ports: &BTreeSet<u16>) -> impl Iterator<Item = (u16, ChallengeKind)> {
-    VALIDATION_PORTS.into_iter().filter(|(port, _)| ports.contains(port))
+    VALIDATION_PORTS
+        .into_iter()
+        .filter(|(port, _)| ports.contains(port))
 }

@@ -61,7 +61,10 @@ pub(crate) struct Ledger {
 impl Ledger {
     pub fn hold_of_order(&self, kind: OrderKind, now_ms: u64) -> Option<Hold> {
         if is_running(self.paused_until_ms, PAUSE_MS_MAX, now_ms) {
-            return Some(Hold { until_ms: self.paused_until_ms, reason: AcmeError::Paused });
+            return Some(Hold {
+                until_ms: self.paused_until_ms,
+                reason: AcmeError::Paused,
+            });
         }
         let orders_max = match kind {
             OrderKind::Renewal => ORDERS_MAX,
@@ -70,27 +73,42 @@ impl Ledger {
             OrderKind::Retry => RETRY_ORDERS_MAX,
         };
         let until_ms = full_until(self.orders_ms.iter(), orders_max, ORDERS_WINDOW_MS, now_ms)?;
-        Some(Hold { until_ms, reason: AcmeError::OrderLimit })
+        Some(Hold {
+            until_ms,
+            reason: AcmeError::OrderLimit,
+        })
     }
 
     pub fn hold_of_new_name(&self, name: &str, names_max: usize, now_ms: u64) -> Option<Hold> {
         if self.new_names_ms.contains_key(name) {
             return None;
         }
-        let until_ms = full_until(self.new_names_ms.values(), names_max, NAMES_WINDOW_MS, now_ms)?;
-        Some(Hold { until_ms, reason: AcmeError::NameLimit })
+        let until_ms = full_until(
+            self.new_names_ms.values(),
+            names_max,
+            NAMES_WINDOW_MS,
+            now_ms,
+        )?;
+        Some(Hold {
+            until_ms,
+            reason: AcmeError::NameLimit,
+        })
     }
 
     pub fn add_order(&mut self, kind: OrderKind, now_ms: u64) -> Result<(), AcmeError> {
-        self.hold_of_order(kind, now_ms).map_or(Ok(()), |hold| Err(hold.reason))?;
-        self.orders_ms.retain(|time_ms| now_ms < time_ms.saturating_add(ORDERS_WINDOW_MS));
+        self.hold_of_order(kind, now_ms)
+            .map_or(Ok(()), |hold| Err(hold.reason))?;
+        self.orders_ms
+            .retain(|time_ms| now_ms < time_ms.saturating_add(ORDERS_WINDOW_MS));
         self.orders_ms.push(now_ms);
         Ok(())
     }
 
     pub fn add_name(&mut self, name: &str, names_max: usize, now_ms: u64) -> Result<(), AcmeError> {
-        self.hold_of_new_name(name, names_max, now_ms).map_or(Ok(()), |hold| Err(hold.reason))?;
-        self.new_names_ms.retain(|_, time_ms| now_ms < time_ms.saturating_add(NAMES_WINDOW_MS));
+        self.hold_of_new_name(name, names_max, now_ms)
+            .map_or(Ok(()), |hold| Err(hold.reason))?;
+        self.new_names_ms
+            .retain(|_, time_ms| now_ms < time_ms.saturating_add(NAMES_WINDOW_MS));
         self.new_names_ms.entry(name.to_owned()).or_insert(now_ms);
         Ok(())
     }
@@ -117,6 +135,8 @@ fn full_until<'a>(
     let ends_ms = times_ms.map(|time_ms| time_ms.saturating_add(window_ms));
     let (count, first_ms) = ends_ms
         .filter(|end_ms| is_running(*end_ms, window_ms, now_ms))
-        .fold((0, now_ms + window_ms), |(count, first_ms), end| (count + 1, end.min(first_ms)));
+        .fold((0, now_ms + window_ms), |(count, first_ms), end| {
+            (count + 1, end.min(first_ms))
+        });
     (count >= count_max).then_some(first_ms)
 }

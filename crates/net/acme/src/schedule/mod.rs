@@ -54,7 +54,10 @@ pub(crate) struct Observations {
 
 impl Observations {
     pub fn early_retry(&self, name: &str, record: &NameRecord) -> Option<EarlyRetry> {
-        let signs = Signs { ports: &self.ports, is_visited: self.visited.contains(name) };
+        let signs = Signs {
+            ports: &self.ports,
+            is_visited: self.visited.contains(name),
+        };
         record.validations.early_retry(signs)
     }
 }
@@ -80,13 +83,23 @@ pub(crate) struct Plan<'a> {
 }
 
 pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
-    let Situation { wanted, snapshot, session, new_names_max, observations } = *situation;
+    let Situation {
+        wanted,
+        snapshot,
+        session,
+        new_names_max,
+        observations,
+    } = *situation;
     let mut plan = Plan::default();
     let mut add = |step, name: &'a String, due_ms: u64| match due_ms <= now_ms {
         true => plan.steps.push((step, name)),
         false => plan.wake_ms = Some(plan.wake_ms.map_or(due_ms, |wake_ms| wake_ms.min(due_ms))),
     };
-    for (name, _) in snapshot.orders.iter().filter(|(_, lock)| lock.session == session) {
+    for (name, _) in snapshot
+        .orders
+        .iter()
+        .filter(|(_, lock)| lock.session == session)
+    {
         add(Step::Unlock, name, now_ms);
     }
     let is_free = |name: &String| !snapshot.orders.contains_key(name);
@@ -94,25 +107,49 @@ pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
         let record = snapshot.names.get(name).map(|record| &record.value);
         let due_ms = next_order(name, snapshot, observations, new_names_max, now_ms).at_ms;
         let issued = record.and_then(|record| record.certificate.as_ref());
-        add(if issued.is_some() { Step::Renew } else { Step::Order }, name, due_ms);
+        add(
+            if issued.is_some() {
+                Step::Renew
+            } else {
+                Step::Order
+            },
+            name,
+            due_ms,
+        );
         if let Some(issued) = issued.filter(|it| it.renewal_id.is_some() && now_ms < it.renew_ms) {
-            add(Step::Ask, name, issued.ask_ms.max(snapshot.ledger.paused_until_ms));
+            add(
+                Step::Ask,
+                name,
+                issued.ask_ms.max(snapshot.ledger.paused_until_ms),
+            );
         }
     }
     let ca_time_ms = ca_time_ms(snapshot);
     for (name, record) in &snapshot.names {
-        let NameRecord { certificate, last_attempt_ms, retry_ms, .. } = &record.value;
-        let has_expired =
-            certificate.as_ref().is_none_or(|issued| issued.not_after_ms < ca_time_ms);
+        let NameRecord {
+            certificate,
+            last_attempt_ms,
+            retry_ms,
+            ..
+        } = &record.value;
+        let has_expired = certificate
+            .as_ref()
+            .is_none_or(|issued| issued.not_after_ms < ca_time_ms);
         let is_abandoned =
             has_expired && observations.ages.age_ms(name) >= UNCHANGED_BEFORE_DELETION_MS;
         if is_abandoned && !wanted.contains(name) && is_free(name) && is_dns_name(name) {
-            let end_ms = certificate.as_ref().map_or(*retry_ms, |issued| issued.not_after_ms);
+            let end_ms = certificate
+                .as_ref()
+                .map_or(*retry_ms, |issued| issued.not_after_ms);
             let days = match record.value.order_kind() {
                 OrderKind::Renewal => KEPT_DAYS,
                 OrderKind::First | OrderKind::Retry | OrderKind::RetryForClient => FAILED_KEPT_DAYS,
             };
-            add(Step::Forget, name, end_ms.max(*last_attempt_ms).saturating_add(days * DAY_MS));
+            add(
+                Step::Forget,
+                name,
+                end_ms.max(*last_attempt_ms).saturating_add(days * DAY_MS),
+            );
         }
     }
     plan.steps.order();
@@ -121,7 +158,10 @@ pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
 
 /// A time that has passed by the clock of the CA: the start of the newest certificate.
 fn ca_time_ms(snapshot: &Snapshot) -> u64 {
-    let all = snapshot.names.values().filter_map(|record| record.value.certificate.as_ref());
+    let all = snapshot
+        .names
+        .values()
+        .filter_map(|record| record.value.certificate.as_ref());
     all.map(|issued| issued.not_before_ms).max().unwrap_or(0)
 }
 
@@ -141,16 +181,27 @@ pub(crate) fn next_order(
 ) -> NextOrder {
     let ledger = &snapshot.ledger;
     let record = snapshot.names.get(name).map(|record| &record.value);
-    let mut due_ms =
-        record.map_or(0, |record| record.due_ms(observations.ages.age_ms(name), now_ms));
+    let mut due_ms = record.map_or(0, |record| {
+        record.due_ms(observations.ages.age_ms(name), now_ms)
+    });
     let early = record.and_then(|record| observations.early_retry(name, record));
     if let Some(early) = early {
         due_ms = due_ms.min(early.at_ms);
     }
-    let kind = record.map_or(OrderKind::First, NameRecord::order_kind).with_early_retry(early);
+    let kind = record
+        .map_or(OrderKind::First, NameRecord::order_kind)
+        .with_early_retry(early);
     let of_name = || ledger.hold_of_new_name(name, new_names_max, now_ms);
     let is_new = kind != OrderKind::Renewal;
-    let hold = || is_new.then(of_name).flatten().or_else(|| ledger.hold_of_order(kind, now_ms));
+    let hold = || {
+        is_new
+            .then(of_name)
+            .flatten()
+            .or_else(|| ledger.hold_of_order(kind, now_ms))
+    };
     let hold = (due_ms <= now_ms).then(hold).flatten();
-    NextOrder { at_ms: hold.as_ref().map_or(due_ms, |hold| hold.until_ms), hold }
+    NextOrder {
+        at_ms: hold.as_ref().map_or(due_ms, |hold| hold.until_ms),
+        hold,
+    }
 }

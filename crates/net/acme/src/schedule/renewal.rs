@@ -36,12 +36,19 @@ impl Issued {
         renewal_id: Option<String>,
         now_ms: u64,
     ) -> Issued {
-        let Range { start: not_before_ms, end: not_after_ms } = validity_ms;
+        let Range {
+            start: not_before_ms,
+            end: not_after_ms,
+        } = validity_ms;
         // Some CAs backdate even a short certificate by an hour.
         let left_ms = not_after_ms.saturating_sub(now_ms);
         let life_ms = not_after_ms.saturating_sub(not_before_ms);
         let is_backdated = left_ms > 0 && life_ms.saturating_sub(left_ms) <= 2 * HOUR_MS;
-        let life_ms = if is_backdated { life_ms.min(left_ms) } else { life_ms };
+        let life_ms = if is_backdated {
+            life_ms.min(left_ms)
+        } else {
+            life_ms
+        };
         Issued {
             serial,
             not_before_ms,
@@ -65,7 +72,11 @@ impl Issued {
 
     /// Half of the time from its renewal to its end has passed.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
-        now_ms >= self.renew_ms.midpoint(self.not_after_ms).min(self.not_after_ms)
+        now_ms
+            >= self
+                .renew_ms
+                .midpoint(self.not_after_ms)
+                .min(self.not_after_ms)
     }
 
     /// Renews at a point of the CA's window that depends only on the certificate. The window can

@@ -13,21 +13,38 @@ use crate::snapshot::OrderLock;
 const START_MS: u64 = 20_000 * DAY_MS;
 
 fn issued(life_ms: u64) -> Issued {
-    Issued::new("01".to_owned(), START_MS..START_MS + life_ms, None, START_MS)
+    Issued::new(
+        "01".to_owned(),
+        START_MS..START_MS + life_ms,
+        None,
+        START_MS,
+    )
 }
 
 fn invalid(challenge: ChallengeKind) -> AcmeError {
-    AcmeError::Validation { challenge, reason: "no such host".to_owned() }
+    AcmeError::Validation {
+        challenge,
+        reason: "no such host".to_owned(),
+    }
 }
 
 fn with_certificate(snapshot: &mut Snapshot, name: &str, issued: Issued) {
-    let value = NameRecord { certificate: Some(issued), ..NameRecord::default() };
-    snapshot.names.insert(name.to_owned(), Versioned { value, index: 1 });
+    let value = NameRecord {
+        certificate: Some(issued),
+        ..NameRecord::default()
+    };
+    snapshot
+        .names
+        .insert(name.to_owned(), Versioned { value, index: 1 });
 }
 
 fn failure(retry_after_ms: u64) -> AttemptContext<'static> {
     const NO_PORTS: &BTreeSet<u16> = &BTreeSet::new();
-    AttemptContext { ports: NO_PORTS, was_early: false, retry_after_ms }
+    AttemptContext {
+        ports: NO_PORTS,
+        was_early: false,
+        retry_after_ms,
+    }
 }
 
 /// The balancer has been running since the start, and its clock is right.
@@ -42,9 +59,18 @@ fn steps_after(snapshot: &Snapshot, wanted: &[&str], age_ms: u64, now_ms: u64) -
     observations.ages.observe(snapshot, 0);
     observations.ages.observe(snapshot, age_ms);
     let observations = &observations;
-    let situation = Situation { wanted, snapshot, session: "own", new_names_max: 50, observations };
+    let situation = Situation {
+        wanted,
+        snapshot,
+        session: "own",
+        new_names_max: 50,
+        observations,
+    };
     let plan = plan(&situation, now_ms);
-    plan.steps.iter().map(|(step, name)| format!("{step:?} {name}")).collect()
+    plan.steps
+        .iter()
+        .map(|(step, name)| format!("{step:?} {name}"))
+        .collect()
 }
 
 /// The most of these sorted times that lie in one window.
@@ -69,8 +95,14 @@ fn a_certificate_is_renewed_with_a_third_of_its_life_left() {
 #[test]
 fn neither_backdating_nor_a_wrong_clock_delays_or_repeats_a_renewal() {
     let new = |validity_ms| Issued::new(String::new(), validity_ms, None, START_MS).renew_ms;
-    assert_eq!(new(START_MS - HOUR_MS..START_MS + 3 * MINUTE_MS), START_MS + 2 * MINUTE_MS);
-    assert_eq!(new(START_MS - 100 * DAY_MS..START_MS - 10 * DAY_MS), START_MS + 30 * DAY_MS);
+    assert_eq!(
+        new(START_MS - HOUR_MS..START_MS + 3 * MINUTE_MS),
+        START_MS + 2 * MINUTE_MS
+    );
+    assert_eq!(
+        new(START_MS - 100 * DAY_MS..START_MS - 10 * DAY_MS),
+        START_MS + 30 * DAY_MS
+    );
 }
 
 #[test]
@@ -78,7 +110,11 @@ fn renewals_come_before_new_names_and_a_lock_keeps_others_out() {
     let mut snapshot = Snapshot::default();
     with_certificate(&mut snapshot, "z", issued(3));
     for (name, session) in [("b", "other"), ("c", "own")] {
-        let lock = OrderLock { session: session.to_owned(), index: 1, challenge: None };
+        let lock = OrderLock {
+            session: session.to_owned(),
+            index: 1,
+            challenge: None,
+        };
         snapshot.orders.insert(name.to_owned(), lock);
     }
     let steps = steps(&snapshot, &["a", "b", "c", "z"], START_MS + 2);
@@ -89,10 +125,16 @@ fn renewals_come_before_new_names_and_a_lock_keeps_others_out() {
 fn a_name_that_nobody_wants_is_not_renewed_and_is_forgotten_long_after_its_end() {
     let mut snapshot = Snapshot::default();
     with_certificate(&mut snapshot, "a.test", issued(90 * DAY_MS));
-    let later = Issued { not_before_ms: START_MS + 91 * DAY_MS, ..issued(181 * DAY_MS) };
+    let later = Issued {
+        not_before_ms: START_MS + 91 * DAY_MS,
+        ..issued(181 * DAY_MS)
+    };
     with_certificate(&mut snapshot, "b.test", later);
     assert_eq!(steps(&snapshot, &[], START_MS + 119 * DAY_MS), [""; 0]);
-    assert_eq!(steps(&snapshot, &[], START_MS + 120 * DAY_MS), ["Forget a.test"]);
+    assert_eq!(
+        steps(&snapshot, &[], START_MS + 120 * DAY_MS),
+        ["Forget a.test"]
+    );
 }
 
 #[test]
@@ -112,7 +154,10 @@ fn a_name_that_never_validates_stays_within_the_limits_and_tries_both_challenges
     assert_eq!(busiest(&times_ms[12..], DAY_MS), 1);
     assert_eq!(used, allowed.repeat(20));
     record.succeed(issued(DAY_MS));
-    assert_eq!((record.refusals, record.retry_ms, &*record.error), (0, 0, ""));
+    assert_eq!(
+        (record.refusals, record.retry_ms, &*record.error),
+        (0, 0, "")
+    );
 }
 
 #[test]
@@ -128,8 +173,15 @@ fn balancers_that_crash_in_every_attempt_back_off_too() {
 #[test]
 fn retry_after_lengthens_a_pause_but_never_shortens_it() {
     let pause_ms = |refusals, retry_after_ms| {
-        let mut record = NameRecord { refusals, ..NameRecord::default() };
-        record.fail(&AcmeError::Refusal(String::new()), failure(retry_after_ms), START_MS);
+        let mut record = NameRecord {
+            refusals,
+            ..NameRecord::default()
+        };
+        record.fail(
+            &AcmeError::Refusal(String::new()),
+            failure(retry_after_ms),
+            START_MS,
+        );
         record.due_ms(0, START_MS) - START_MS
     };
     assert_eq!(pause_ms(0, 34 * HOUR_MS), 34 * HOUR_MS);
@@ -141,24 +193,54 @@ fn retry_after_lengthens_a_pause_but_never_shortens_it() {
 fn any_number_of_names_stays_within_the_shared_limits() {
     let (mut ledger, mut orders_ms, mut names_ms) = (Ledger::default(), Vec::new(), Vec::new());
     for now_ms in (START_MS..START_MS + 8 * HOUR_MS).step_by(20_000) {
-        orders_ms.extend(ledger.add_order(OrderKind::Renewal, now_ms).is_ok().then_some(now_ms));
+        orders_ms.extend(
+            ledger
+                .add_order(OrderKind::Renewal, now_ms)
+                .is_ok()
+                .then_some(now_ms),
+        );
     }
     for now_ms in (START_MS..START_MS + 20 * DAY_MS).step_by(3_600_000) {
-        names_ms.extend(ledger.add_name(&now_ms.to_string(), 50, now_ms).is_ok().then_some(now_ms));
+        names_ms.extend(
+            ledger
+                .add_name(&now_ms.to_string(), 50, now_ms)
+                .is_ok()
+                .then_some(now_ms),
+        );
     }
-    assert_eq!((busiest(&orders_ms, ORDERS_WINDOW_MS), orders_ms.len()), (ORDERS_MAX, 750));
-    assert_eq!((busiest(&names_ms, NAMES_WINDOW_MS), names_ms.len()), (50, 150));
-    assert_eq!((ledger.orders_ms.len(), ledger.new_names_ms.len()), (ORDERS_MAX, 50));
+    assert_eq!(
+        (busiest(&orders_ms, ORDERS_WINDOW_MS), orders_ms.len()),
+        (ORDERS_MAX, 750)
+    );
+    assert_eq!(
+        (busiest(&names_ms, NAMES_WINDOW_MS), names_ms.len()),
+        (50, 150)
+    );
+    assert_eq!(
+        (ledger.orders_ms.len(), ledger.new_names_ms.len()),
+        (ORDERS_MAX, 50)
+    );
 }
 
 #[test]
 fn the_limit_on_new_names_holds_no_renewal_and_a_pause_holds_all() {
     let mut snapshot = Snapshot::default();
     with_certificate(&mut snapshot, "old", issued(3));
-    (0..50).for_each(|name| snapshot.ledger.add_name(&name.to_string(), 50, START_MS).unwrap());
+    (0..50).for_each(|name| {
+        snapshot
+            .ledger
+            .add_name(&name.to_string(), 50, START_MS)
+            .unwrap()
+    });
     let wanted = ["7", "new", "old"];
-    assert_eq!(steps(&snapshot, &wanted, START_MS + 2), ["Renew old", "Order 7"]);
-    assert_eq!(steps(&snapshot, &wanted, START_MS + NAMES_WINDOW_MS).len(), 3);
+    assert_eq!(
+        steps(&snapshot, &wanted, START_MS + 2),
+        ["Renew old", "Order 7"]
+    );
+    assert_eq!(
+        steps(&snapshot, &wanted, START_MS + NAMES_WINDOW_MS).len(),
+        3
+    );
     snapshot.ledger.pause(MINUTE_MS, START_MS);
     assert_eq!(steps(&snapshot, &wanted, START_MS + MINUTE_MS - 1), [""; 0]);
 }
@@ -167,13 +249,21 @@ fn the_limit_on_new_names_holds_no_renewal_and_a_pause_holds_all() {
 fn refused_names_leave_room_for_new_names_and_both_for_renewals() {
     let mut snapshot = Snapshot::default();
     with_certificate(&mut snapshot, "old", issued(3));
-    let value = NameRecord { refusals: 1, ..NameRecord::default() };
-    snapshot.names.insert("bad".to_owned(), Versioned { value, index: 1 });
+    let value = NameRecord {
+        refusals: 1,
+        ..NameRecord::default()
+    };
+    snapshot
+        .names
+        .insert("bad".to_owned(), Versioned { value, index: 1 });
     let mut steps_with = |orders: usize| {
         snapshot.ledger.orders_ms = vec![START_MS; orders];
         steps(&snapshot, &["bad", "new", "old"], START_MS + 2)
     };
-    assert_eq!(steps_with(RETRY_ORDERS_MAX - 1), ["Renew old", "Order bad", "Order new"]);
+    assert_eq!(
+        steps_with(RETRY_ORDERS_MAX - 1),
+        ["Renew old", "Order bad", "Order new"]
+    );
     assert_eq!(steps_with(RETRY_ORDERS_MAX), ["Renew old", "Order new"]);
     assert_eq!(steps_with(FIRST_ORDERS_MAX), ["Renew old"]);
 }
@@ -182,14 +272,31 @@ fn refused_names_leave_room_for_new_names_and_both_for_renewals() {
 fn a_refused_name_needs_room_among_the_new_names_and_is_forgotten_soon() {
     let mut snapshot = Snapshot::default();
     for (name, has_lost_key) in [("bad.test", false), ("lost.test", true)] {
-        let value =
-            NameRecord { refusals: 1, retry_ms: START_MS, has_lost_key, ..NameRecord::default() };
-        snapshot.names.insert(name.to_owned(), Versioned { value, index: 1 });
+        let value = NameRecord {
+            refusals: 1,
+            retry_ms: START_MS,
+            has_lost_key,
+            ..NameRecord::default()
+        };
+        snapshot
+            .names
+            .insert(name.to_owned(), Versioned { value, index: 1 });
     }
-    (0..50).for_each(|name| snapshot.ledger.add_name(&name.to_string(), 50, START_MS).unwrap());
-    assert_eq!(steps(&snapshot, &["bad.test", "lost.test"], START_MS), ["Order lost.test"]);
+    (0..50).for_each(|name| {
+        snapshot
+            .ledger
+            .add_name(&name.to_string(), 50, START_MS)
+            .unwrap()
+    });
+    assert_eq!(
+        steps(&snapshot, &["bad.test", "lost.test"], START_MS),
+        ["Order lost.test"]
+    );
     assert_eq!(steps(&snapshot, &[], START_MS + DAY_MS - 1), [""; 0]);
-    assert_eq!(steps(&snapshot, &[], START_MS + DAY_MS), ["Forget bad.test"]);
+    assert_eq!(
+        steps(&snapshot, &[], START_MS + DAY_MS),
+        ["Forget bad.test"]
+    );
 }
 
 #[test]
@@ -217,7 +324,9 @@ struct Unreachable {
 impl Unreachable {
     fn next_ms(&self) -> u64 {
         let now_ms = self.failures_ms.last().copied().unwrap_or(START_MS);
-        next_order("a", &self.snapshot, &self.observations, 50, now_ms).at_ms.max(now_ms)
+        next_order("a", &self.snapshot, &self.observations, 50, now_ms)
+            .at_ms
+            .max(now_ms)
     }
 
     /// Fails the next attempt, and returns the challenge that it has used.
@@ -229,7 +338,11 @@ impl Unreachable {
         let challenge = challenge.unwrap_or(ChallengeKind::Http01);
         let ports = &self.observations.ports;
         record.begin(now_ms);
-        let failure = AttemptContext { ports, was_early: early.is_some(), retry_after_ms: 0 };
+        let failure = AttemptContext {
+            ports,
+            was_early: early.is_some(),
+            retry_after_ms: 0,
+        };
         record.fail(&invalid(challenge), failure, now_ms);
         self.failures_ms.push(now_ms);
         challenge
@@ -293,7 +406,9 @@ fn clients_before_a_move_of_the_ports_leave_orders_for_it() {
     name.snapshot.ledger.orders_ms = vec![START_MS; CLIENT_RETRY_ORDERS_MAX];
     let now_ms = START_MS + MINUTE_MS;
     let is_held = |name: &Unreachable| {
-        next_order("a", &name.snapshot, &name.observations, 50, now_ms).hold.is_some()
+        next_order("a", &name.snapshot, &name.observations, 50, now_ms)
+            .hold
+            .is_some()
     };
     assert!(is_held(&name));
     name.observations.ports = [443].into();
@@ -313,20 +428,32 @@ fn endless_clients_and_restarts_stay_within_both_limits_on_failed_validations() 
         let now_ms = *name.failures_ms.last().unwrap();
         for (capacity, refill_ms, empty_ms) in &mut buckets {
             *empty_ms = now_ms.max(*empty_ms) + *refill_ms;
-            assert!(*empty_ms - now_ms <= *capacity * *refill_ms, "{}", name.failures_ms.len());
+            assert!(
+                *empty_ms - now_ms <= *capacity * *refill_ms,
+                "{}",
+                name.failures_ms.len()
+            );
         }
     }
 }
 
 #[test]
 fn only_a_failed_validation_is_retried_early_and_never_before_retry_after() {
-    let observations = Observations { ports: [80].into(), ..Observations::default() };
+    let observations = Observations {
+        ports: [80].into(),
+        ..Observations::default()
+    };
     let early_ms = |error: AcmeError| {
         let mut record = NameRecord::default();
         record.fail(&error, failure(HOUR_MS), START_MS);
-        observations.early_retry("a", &record).map(|early| early.at_ms)
+        observations
+            .early_retry("a", &record)
+            .map(|early| early.at_ms)
     };
-    assert_eq!(early_ms(invalid(ChallengeKind::Http01)), Some(START_MS + HOUR_MS));
+    assert_eq!(
+        early_ms(invalid(ChallengeKind::Http01)),
+        Some(START_MS + HOUR_MS)
+    );
     assert_eq!(early_ms(AcmeError::Refusal(String::new())), None);
 }
 
@@ -342,11 +469,20 @@ fn an_early_retry_does_not_wait_behind_the_orders_that_have_failed() {
 fn a_clock_that_is_far_ahead_deletes_nothing() {
     let mut snapshot = Snapshot::default();
     with_certificate(&mut snapshot, "valid.test", issued(90 * DAY_MS));
-    let value = NameRecord { refusals: 1, retry_ms: START_MS, ..NameRecord::default() };
-    snapshot.names.insert("failing.test".to_owned(), Versioned { value, index: 1 });
+    let value = NameRecord {
+        refusals: 1,
+        retry_ms: START_MS,
+        ..NameRecord::default()
+    };
+    snapshot
+        .names
+        .insert("failing.test".to_owned(), Versioned { value, index: 1 });
     let wrong_ms = START_MS + 1000 * DAY_MS;
     assert_eq!(steps_after(&snapshot, &[], DAY_MS - 1, wrong_ms), [""; 0]);
-    assert_eq!(steps_after(&snapshot, &[], DAY_MS, wrong_ms), ["Forget failing.test"]);
+    assert_eq!(
+        steps_after(&snapshot, &[], DAY_MS, wrong_ms),
+        ["Forget failing.test"]
+    );
 }
 
 #[test]
@@ -354,15 +490,30 @@ fn times_from_a_clock_that_was_far_ahead_delay_no_order() {
     let wrong_ms = START_MS + 1000 * DAY_MS;
     let mut snapshot = Snapshot::default();
     let validity_ms = START_MS..START_MS + 90 * DAY_MS;
-    with_certificate(&mut snapshot, "old", Issued::new(String::new(), validity_ms, None, wrong_ms));
-    let mut value = NameRecord { refusals: 1, ..NameRecord::default() };
+    with_certificate(
+        &mut snapshot,
+        "old",
+        Issued::new(String::new(), validity_ms, None, wrong_ms),
+    );
+    let mut value = NameRecord {
+        refusals: 1,
+        ..NameRecord::default()
+    };
     value.begin(wrong_ms);
     value.fail(&invalid(ChallengeKind::Http01), failure(0), wrong_ms);
-    snapshot.names.insert("new".to_owned(), Versioned { value, index: 1 });
+    snapshot
+        .names
+        .insert("new".to_owned(), Versioned { value, index: 1 });
     snapshot.ledger.orders_ms = vec![wrong_ms; ORDERS_MAX];
     snapshot.ledger.pause(HOUR_MS, wrong_ms);
     let wanted = ["new", "old"];
     assert_eq!(steps(&snapshot, &wanted, START_MS + MINUTE_MS), [""; 0]);
-    assert_eq!(steps(&snapshot, &wanted, START_MS + 2 * MINUTE_MS), ["Order new"]);
-    assert_eq!(steps(&snapshot, &wanted, START_MS + 60 * DAY_MS), ["Renew old", "Order new"]);
+    assert_eq!(
+        steps(&snapshot, &wanted, START_MS + 2 * MINUTE_MS),
+        ["Order new"]
+    );
+    assert_eq!(
+        steps(&snapshot, &wanted, START_MS + 60 * DAY_MS),
+        ["Renew old", "Order new"]
+    );
 }

@@ -7,7 +7,11 @@ use std::collections::BTreeSet;
 
 /// The path without needless escapes, backslashes, `.` and `..`. It still has each `//`.
 pub fn normalized(path: &str) -> Cow<'_, str> {
-    if is_plain(path) { path.into() } else { without_dots(&unescaped(path, is_unreserved)).into() }
+    if is_plain(path) {
+        path.into()
+    } else {
+        without_dots(&unescaped(path, is_unreserved)).into()
+    }
 }
 
 /// True if [`normalized`] changes more than escapes.
@@ -20,8 +24,16 @@ pub fn canonical(path: &str) -> String {
     let mut digits_left = 0_u8;
     let upper = |letter: char| {
         let is_digit = digits_left > 0;
-        digits_left = if letter == '%' { 2 } else { digits_left.saturating_sub(1) };
-        if is_digit { letter.to_ascii_uppercase() } else { letter }
+        digits_left = if letter == '%' {
+            2
+        } else {
+            digits_left.saturating_sub(1)
+        };
+        if is_digit {
+            letter.to_ascii_uppercase()
+        } else {
+            letter
+        }
     };
     normalized(path).chars().map(upper).collect()
 }
@@ -36,7 +48,9 @@ pub fn canonical_prefix(prefix: &str) -> String {
 /// The path with one slash in place of several.
 pub fn merged(path: &str) -> String {
     let mut last = ' ';
-    path.chars().filter(|&next| std::mem::replace(&mut last, next) != '/' || next != '/').collect()
+    path.chars()
+        .filter(|&next| std::mem::replace(&mut last, next) != '/' || next != '/')
+        .collect()
 }
 
 /// The path with `%2F` and `%5C` decoded; none if it has neither.
@@ -52,7 +66,9 @@ pub fn in_all_readings<T: PartialEq>(path: &str, decide: impl Fn(&str) -> T) -> 
         return Some(decide(path));
     }
     let mut decisions = readings(path).into_iter().map(|reading| decide(&reading));
-    decisions.next().filter(|first| decisions.all(|other| other == *first))
+    decisions
+        .next()
+        .filter(|first| decisions.all(|other| other == *first))
 }
 
 /// Applications drop `;parameters`, decode `%2F`, merge slashes and resolve dots, each in its own
@@ -94,7 +110,9 @@ fn unescaped(path: &str, decodes: fn(u8) -> bool) -> String {
     let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
     while let [byte, after @ ..] = rest {
         if let [b'%', high, low, after @ ..] = rest
-            && let Some(value) = digit(high).zip(digit(low)).map(|(high, low)| high << 4 | low)
+            && let Some(value) = digit(high)
+                .zip(digit(low))
+                .map(|(high, low)| high << 4 | low)
         {
             match decodes(value) {
                 true => text.push(value.into()),
@@ -113,13 +131,19 @@ fn unescaped(path: &str, decodes: fn(u8) -> bool) -> String {
 }
 
 fn without_parameters(path: &str) -> String {
-    let names = path.split(['/', '\\']).filter_map(|segment| segment.split(';').next());
+    let names = path
+        .split(['/', '\\'])
+        .filter_map(|segment| segment.split(';').next());
     Vec::from_iter(names).join("/")
 }
 
 fn without_dots(path: &str) -> String {
     let (mut kept, mut ends_with_dots) = (Vec::new(), false);
-    for segment in path.strip_prefix(['/', '\\']).unwrap_or(path).split(['/', '\\']) {
+    for segment in path
+        .strip_prefix(['/', '\\'])
+        .unwrap_or(path)
+        .split(['/', '\\'])
+    {
         ends_with_dots = matches!(segment, "." | "..");
         match segment {
             "." => {}
@@ -157,9 +181,13 @@ mod tests {
     #[test]
     fn no_spelling_hides_a_prefix() {
         let is_closed = |path: &str| path.starts_with("/p/admin");
-        for path in
-            ["/p//admin", "/p;a/admin", "/p%2fadmin", "/p/x/..;/admin", "/p%2F%2F..%2F%2Fadmin"]
-        {
+        for path in [
+            "/p//admin",
+            "/p;a/admin",
+            "/p%2fadmin",
+            "/p/x/..;/admin",
+            "/p%2F%2F..%2F%2Fadmin",
+        ] {
             assert_eq!(in_all_readings(path, is_closed), None, "{path}");
         }
         assert_eq!(in_all_readings("/p/admin//a%2Fb;c", is_closed), Some(true));

@@ -27,7 +27,13 @@ impl<'a> Url<'a> {
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let (login, host) = authority.rsplit_once('@').unzip();
-        Url { scheme, login, host: host.unwrap_or(authority), path, query }
+        Url {
+            scheme,
+            login,
+            host: host.unwrap_or(authority),
+            path,
+            query,
+        }
     }
 
     /// The URL of an HTTP server that Tribune calls. None if its scheme, host or port is invalid.
@@ -62,14 +68,20 @@ impl<'a> Url<'a> {
     /// The path and the query, as a request names them.
     pub fn target(&self) -> String {
         let path = if self.path.is_empty() { "/" } else { self.path };
-        if self.query.is_empty() { path.to_owned() } else { format!("{path}?{}", self.query) }
+        if self.query.is_empty() {
+            path.to_owned()
+        } else {
+            format!("{path}?{}", self.query)
+        }
     }
 }
 
 /// Replaces everything after the scheme up to and including the last `@`. People forget to escape
 /// a `/`, `?` or `#` in a password, so the login may be longer than [`Url::split`] finds.
 pub fn replace_login<'a>(text: &'a str, replacement: &str) -> Cow<'a, str> {
-    let Some((before, rest)) = text.rsplit_once('@') else { return text.into() };
+    let Some((before, rest)) = text.rsplit_once('@') else {
+        return text.into();
+    };
     match split_scheme(before) {
         Some((scheme, _)) => format!("{scheme}://{replacement}{rest}").into(),
         None => format!("{replacement}{rest}").into(),
@@ -77,7 +89,8 @@ pub fn replace_login<'a>(text: &'a str, replacement: &str) -> Cow<'a, str> {
 }
 
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
-    text.split_once("://").filter(|(scheme, _)| !scheme.contains(['/', '?', '#', ':', '@']))
+    text.split_once("://")
+        .filter(|(scheme, _)| !scheme.contains(['/', '?', '#', ':', '@']))
 }
 
 fn query_and_fragment(text: &str) -> &str {
@@ -91,14 +104,29 @@ mod tests {
     #[test]
     fn any_string_splits() {
         for (text, expected) in [
-            ("https://a:b@c@web:1/@x?y=/z?#w", ["https", "a:b@c", "web:1", "/@x", "y=/z?"]),
-            ("web?to=https://c.org", ["", "", "web", "", "to=https://c.org"]),
+            (
+                "https://a:b@c@web:1/@x?y=/z?#w",
+                ["https", "a:b@c", "web:1", "/@x", "y=/z?"],
+            ),
+            (
+                "web?to=https://c.org",
+                ["", "", "web", "", "to=https://c.org"],
+            ),
             ("http://[::1]#/x?y", ["http", "", "[::1]", "", ""]),
             ("/check?a", ["", "", "", "/check", "a"]),
             ("", [""; 5]),
         ] {
-            let Url { scheme, login, host, path, query } = Url::split(text);
-            assert_eq!([scheme, login.unwrap_or_default(), host, path, query], expected);
+            let Url {
+                scheme,
+                login,
+                host,
+                path,
+                query,
+            } = Url::split(text);
+            assert_eq!(
+                [scheme, login.unwrap_or_default(), host, path, query],
+                expected
+            );
         }
     }
 
@@ -108,7 +136,13 @@ mod tests {
         assert_eq!(port("HTTPS://ann:pw@[::1]/a?b=@"), Some(443));
         assert_eq!(port("http://[::1]:81"), Some(81));
         assert_eq!(port("http://web"), Some(80));
-        for text in ["web", "ftp://web", "http://:80", "http://web:65536", "http://ann:12#3@web/"] {
+        for text in [
+            "web",
+            "ftp://web",
+            "http://:80",
+            "http://web:65536",
+            "http://ann:12#3@web/",
+        ] {
             assert_eq!(port(text), None, "{text}");
         }
     }

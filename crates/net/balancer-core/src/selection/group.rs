@@ -33,7 +33,8 @@ impl Group {
     fn at(&self, place: u64) -> Option<&Target> {
         let sum = u128::from(*self.weights.last()?);
         let place = u64::try_from((u128::from(place) * sum) >> 64).ok()?;
-        self.targets.get(self.weights.partition_point(|end| *end <= place))
+        self.targets
+            .get(self.weights.partition_point(|end| *end <= place))
     }
 
     /// Of two random targets, the one with fewer requests in proportion to its weight.
@@ -43,7 +44,11 @@ impl Group {
         let load = |target: &Target, other: &Target| {
             u64::from(target.open()) * u64::from(other.instance.weight)
         };
-        Some(if load(other, one) < load(one, other) { other } else { one })
+        Some(if load(other, one) < load(one, other) {
+            other
+        } else {
+            one
+        })
     }
 
     /// Equal targets follow each other. With weights, each turn is as far as possible from the
@@ -66,8 +71,14 @@ impl Group {
             let part = (f64::from(u32::try_from(hash >> 32).unwrap_or_default()) + 0.5) / RANGE;
             -f64::from(target.instance.weight) / part.ln()
         };
-        let usable = self.targets.iter().filter(can_take).map(|target| (score(target), target));
-        usable.max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, target)| target)
+        let usable = self
+            .targets
+            .iter()
+            .filter(can_take)
+            .map(|target| (score(target), target));
+        usable
+            .max_by(|one, other| one.0.total_cmp(&other.0))
+            .map(|(_, target)| target)
     }
 
     /// The first target after a random place that satisfies a condition.

@@ -60,7 +60,10 @@ pub struct Request<'a> {
 
 impl Selection {
     pub fn new(settings: SelectionSettings) -> Selection {
-        Selection { settings, ..Selection::default() }
+        Selection {
+            settings,
+            ..Selection::default()
+        }
     }
 
     /// The nodes to look up in the catalog before [`Selection::follow`] with these rows: the nodes
@@ -72,9 +75,14 @@ impl Selection {
         }
         let mut nodes = BTreeSet::<&str>::new();
         nodes.extend(rows.iter().map(|row| row.node.node.as_str()));
-        let with_agent = self.targets().filter(|target| target.agent == AgentState::Running);
+        let with_agent = self
+            .targets()
+            .filter(|target| target.agent == AgentState::Running);
         let missing = with_agent.filter(|target| !nodes.contains(target.instance.node.as_str()));
-        missing.map(|target| target.instance.node.clone()).take(LOOKUPS_MAX).collect()
+        missing
+            .map(|target| target.instance.node.clone())
+            .take(LOOKUPS_MAX)
+            .collect()
     }
 
     /// The selection after an answer of `health/service`. `left` has the nodes that have left the
@@ -122,8 +130,10 @@ impl Selection {
         now: Duration,
     ) -> Selection {
         let ignores_checks = mass_failure(rows).is_some();
-        let (kept, checked): (Vec<_>, Vec<_>) =
-            rows.iter().copied().partition(|row| ignores_checks && !is_in_maintenance(row));
+        let (kept, checked): (Vec<_>, Vec<_>) = rows
+            .iter()
+            .copied()
+            .partition(|row| ignores_checks && !is_in_maintenance(row));
         let healthy = checked.iter().copied().filter_map(Instance::of);
         let healthy = Vec::from_iter(healthy.chain(kept.into_iter().map(Instance::of_any)));
         let out = Vec::from_iter(checked.into_iter().filter_map(Instance::critical));
@@ -142,16 +152,24 @@ impl Selection {
             // An agent that is back registers its services a moment after its node.
             (None, AgentState::LeftGracefully) => true,
         };
-        let away: Vec<Instance> =
-            self.targets().filter(is_away).map(|target| target.instance.clone()).collect();
+        let away: Vec<Instance> = self
+            .targets()
+            .filter(is_away)
+            .map(|target| target.instance.clone())
+            .collect();
         if away.is_empty() {
             return self.update_all(healthy, out, now);
         }
         let mut used = BTreeSet::<&str>::new();
         used.extend(away.iter().map(|instance| instance.id.as_str()));
-        let out =
-            out.into_iter().filter(|(instance, _)| !used.contains(instance.id.as_str())).collect();
-        Selection { away_until: Some(until), ..self.update_all(away, out, now) }
+        let out = out
+            .into_iter()
+            .filter(|(instance, _)| !used.contains(instance.id.as_str()))
+            .collect();
+        Selection {
+            away_until: Some(until),
+            ..self.update_all(away, out, now)
+        }
     }
 
     /// The selection after a change of the instances. What is known of those that stay is kept.
@@ -172,8 +190,9 @@ impl Selection {
         let known = self.targets().map(|target| (target, false));
         let known = known.chain(self.out.iter().map(|(target, _)| (target, true)));
         // With whether it got no requests.
-        let known: BTreeMap<&str, (&Target, bool)> =
-            known.map(|(target, was_out)| (&*target.instance.id, (target, was_out))).collect();
+        let known: BTreeMap<&str, (&Target, bool)> = known
+            .map(|(target, was_out)| (&*target.instance.id, (target, was_out)))
+            .collect();
         let renew = |instance: Instance| match known.get(&*instance.id) {
             Some((target, _)) => target.renewed(instance, now),
             None => Target::new(instance, now),
@@ -181,7 +200,9 @@ impl Selection {
         let mut groups: BTreeMap<u8, Group> = BTreeMap::new();
         for instance in instances {
             let group = groups.entry(self.settings.distance(&instance)).or_default();
-            let was_out = known.get(&*instance.id).is_some_and(|(_, was_out)| *was_out);
+            let was_out = known
+                .get(&*instance.id)
+                .is_some_and(|(_, was_out)| *was_out);
             let target = renew(instance);
             if was_out {
                 target.restart(now);
@@ -218,9 +239,19 @@ impl Selection {
     #[must_use]
     pub fn take_over(&self, earlier: &Selection, now: Duration) -> Selection {
         let (settings, groups) = (self.settings.clone(), earlier.groups.clone());
-        let known = Selection { settings, groups, ..Selection::default() };
-        let instances = earlier.targets().map(|target| target.instance.clone()).collect();
-        Selection { away_until: earlier.away_until, ..known.update(instances, now) }
+        let known = Selection {
+            settings,
+            groups,
+            ..Selection::default()
+        };
+        let instances = earlier
+            .targets()
+            .map(|target| target.instance.clone())
+            .collect();
+        Selection {
+            away_until: earlier.away_until,
+            ..known.update(instances, now)
+        }
     }
 
     /// Makes the selections of one service count requests and failures together. `known` has the
@@ -228,14 +259,17 @@ impl Selection {
     pub fn share(&mut self, known: &mut BTreeMap<String, Target>) {
         let used = self.groups.iter_mut().flat_map(|group| &mut group.targets);
         for target in used.chain(self.out.iter_mut().map(|(target, _)| target)) {
-            known.get(&target.instance.id).inspect(|other| target.join(other));
+            known
+                .get(&target.instance.id)
+                .inspect(|other| target.join(other));
             known.insert(target.instance.id.clone(), target.clone());
         }
     }
 
     /// Also those that get no requests because of their checks.
     pub fn all_targets(&self) -> impl Iterator<Item = &Target> {
-        self.targets().chain(self.out.iter().map(|(target, _)| target))
+        self.targets()
+            .chain(self.out.iter().map(|(target, _)| target))
     }
 
     /// True if its instances have left the catalog.
@@ -274,8 +308,10 @@ impl Selection {
                 (true, false) => "closer instances get the requests",
                 (false, _) => "",
             };
-            let group =
-                group.targets.iter().map(|target| target.status(open_max, now, out(target)));
+            let group = group
+                .targets
+                .iter()
+                .map(|target| target.status(open_max, now, out(target)));
             instances.extend(group);
             has_closer |= instances.iter().any(|instance| instance.out.is_empty());
         }
@@ -306,7 +342,11 @@ impl Selection {
     #[inline]
     fn can_take(&self, target: &Target, request: &Request<'_>) -> bool {
         // After a failure, one request shows whether it works again.
-        let open_max = if target.is_on_trial() { 1 } else { self.settings.open_max };
+        let open_max = if target.is_on_trial() {
+            1
+        } else {
+            self.settings.open_max
+        };
         !request.tried.contains(&target.instance.id)
             && !target.is_ejected(request.now)
             && target.open() < open_max
@@ -341,7 +381,9 @@ impl Selection {
                 }
             }
             let has_weight = |target: &&Target| target.instance.weight > 0 && can_take(target);
-            let found = group.from(random, has_weight).or_else(|| group.from(random, can_take));
+            let found = group
+                .from(random, has_weight)
+                .or_else(|| group.from(random, can_take));
             if found.is_some() {
                 return found;
             }
@@ -357,14 +399,27 @@ impl Selection {
 }
 
 fn mass_failure(rows: &[&CheckServiceNode]) -> Option<MassFailure> {
-    MassFailure::of(rows.iter().filter(|row| !is_in_maintenance(row)).map(|row| {
-        let threshold = row.service.meta.as_ref().and_then(|meta| meta.get(PANIC_THRESHOLD));
-        (row.checks.iter().all(|it| it.status != STATUS_CRITICAL), threshold.map(String::as_str))
-    }))
+    MassFailure::of(
+        rows.iter()
+            .filter(|row| !is_in_maintenance(row))
+            .map(|row| {
+                let threshold = row
+                    .service
+                    .meta
+                    .as_ref()
+                    .and_then(|meta| meta.get(PANIC_THRESHOLD));
+                (
+                    row.checks.iter().all(|it| it.status != STATUS_CRITICAL),
+                    threshold.map(String::as_str),
+                )
+            }),
+    )
 }
 
 fn is_in_maintenance(row: &CheckServiceNode) -> bool {
-    row.checks.iter().any(|check| is_maintenance(&check.check_id))
+    row.checks
+        .iter()
+        .any(|check| is_maintenance(&check.check_id))
 }
 
 /// How long an instance gets requests while its agent is away: a machine may restart meanwhile.

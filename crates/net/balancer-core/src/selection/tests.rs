@@ -29,7 +29,9 @@ fn selection(policy: Policy, prefer: Prefer, instances: &[(u32, &str)]) -> Selec
         slow_start: Duration::ZERO,
     };
     let instances = instances.iter().enumerate();
-    let instances = instances.map(|(id, (weight, zone))| instance(id, *weight, zone)).collect();
+    let instances = instances
+        .map(|(id, (weight, zone))| instance(id, *weight, zone))
+        .collect();
     Selection::new(settings).update(instances, Duration::ZERO)
 }
 
@@ -40,7 +42,12 @@ fn shares(selection: &Selection, tried: &[String]) -> Vec<usize> {
     let mut random = 7;
     for _ in 0..1000 {
         let key = next(&mut random);
-        let request = Request { now: NOW, random: next(&mut random), key, tried };
+        let request = Request {
+            now: NOW,
+            random: next(&mut random),
+            key,
+            tried,
+        };
         let target = selection.select(&request).unwrap();
         shares[target.instance.id.parse::<usize>().unwrap()] += 1;
     }
@@ -49,7 +56,11 @@ fn shares(selection: &Selection, tried: &[String]) -> Vec<usize> {
 
 #[test]
 fn every_policy_respects_the_weights() {
-    let equal = selection(Policy::RoundRobin, Prefer::Any, &[(1, ""), (1, ""), (1, ""), (1, "")]);
+    let equal = selection(
+        Policy::RoundRobin,
+        Prefer::Any,
+        &[(1, ""), (1, ""), (1, ""), (1, "")],
+    );
     assert_eq!(shares(&equal, &[]), [250; 4]);
     for policy in [Policy::RoundRobin, Policy::Hash, Policy::LeastRequests] {
         let selection = selection(policy, Prefer::Any, &[(1, ""), (2, ""), (5, ""), (2, "")]);
@@ -63,13 +74,25 @@ fn every_policy_respects_the_weights() {
 fn row(node: &str, checks: &[(&str, &str)]) -> CheckServiceNode {
     let check = |(id, output): &(&str, &str)| {
         let (id, output) = (id.to_string(), output.to_string());
-        HealthCheck { check_id: id, status: "critical".into(), output, ..HealthCheck::default() }
+        HealthCheck {
+            check_id: id,
+            status: "critical".into(),
+            output,
+            ..HealthCheck::default()
+        }
     };
     let mut row = CheckServiceNode::default();
     (row.node.node, row.service.id) = (node.into(), "web".into());
     row.checks = checks.iter().map(check).collect();
-    if row.checks.iter().all(|check| check.check_id != "serfHealth") {
-        row.checks.push(HealthCheck { status: "passing".into(), ..check(&("serfHealth", "")) });
+    if row
+        .checks
+        .iter()
+        .all(|check| check.check_id != "serfHealth")
+    {
+        row.checks.push(HealthCheck {
+            status: "passing".into(),
+            ..check(&("serfHealth", ""))
+        });
     }
     row
 }
@@ -80,7 +103,10 @@ fn an_instance_that_was_deregistered_on_purpose_does_not_stay() {
     let none = BTreeSet::new();
     let healthy = Selection::default().follow(&[row("a", &[])], &none, NOW);
 
-    let external = CheckServiceNode { checks: Vec::new(), ..row("a", &[]) };
+    let external = CheckServiceNode {
+        checks: Vec::new(),
+        ..row("a", &[])
+    };
     let without_agent = Selection::default().follow(&[external], &none, NOW);
     assert_eq!(without_agent.missing_nodes(&[]), none);
     assert_eq!(without_agent.follow(&[], &left, NOW).targets().count(), 0);
@@ -102,15 +128,22 @@ fn an_instance_that_was_deregistered_on_purpose_does_not_stay() {
 #[test]
 fn below_the_panic_threshold_only_maintenance_takes_an_instance_out() {
     let (failed, stopped) = (&[("http", "refused")][..], &[("_node_maintenance", "")][..]);
-    for (checks, expected) in
-        [([&[][..], &[], failed, stopped], 2), ([&[], failed, failed, stopped], 3)]
-    {
+    for (checks, expected) in [
+        ([&[][..], &[], failed, stopped], 2),
+        ([&[], failed, failed, stopped], 3),
+    ] {
         let mut rows = Vec::from_iter(
-            ["a", "b", "c", "d"].iter().zip(checks).map(|(node, checks)| row(node, checks)),
+            ["a", "b", "c", "d"]
+                .iter()
+                .zip(checks)
+                .map(|(node, checks)| row(node, checks)),
         );
         rows[0].service.meta = Some([(PANIC_THRESHOLD.to_owned(), "50".to_owned())].into());
         let selection = Selection::default().follow(&rows, &BTreeSet::new(), NOW);
-        assert_eq!((selection.targets().count(), selection.out_count()), (expected, 4 - expected));
+        assert_eq!(
+            (selection.targets().count(), selection.out_count()),
+            (expected, 4 - expected)
+        );
     }
 }
 
@@ -119,11 +152,24 @@ fn the_last_instances_stay_while_their_agents_are_away() {
     let [left, none] = [BTreeSet::from(["a".to_owned()]), BTreeSet::new()];
     let first = Selection::default().follow(&[row("a", &[])], &none, NOW);
     let count = |selection: &Selection, now| {
-        let request = Request { now, ..Request::default() };
-        usize::from(selection.select(&Request { random: 1, ..request }).is_some())
+        let request = Request {
+            now,
+            ..Request::default()
+        };
+        usize::from(
+            selection
+                .select(&Request {
+                    random: 1,
+                    ..request
+                })
+                .is_some(),
+        )
     };
     let first = Selection {
-        settings: SelectionSettings { open_max: 9, ..SelectionSettings::default() },
+        settings: SelectionSettings {
+            open_max: 9,
+            ..SelectionSettings::default()
+        },
         ..first
     };
     for (rows, left, expected) in [
@@ -134,7 +180,11 @@ fn the_last_instances_stay_while_their_agents_are_away() {
         (vec![row("a", &[("serfHealth", "no answer")])], &none, 1),
         (vec![row("a", &[("service:web", "")])], &none, 1),
         (vec![row("a", &[("service:web", "refused")])], &none, 0),
-        (vec![row("a", &[("_service_maintenance:web", "")])], &none, 0),
+        (
+            vec![row("a", &[("_service_maintenance:web", "")])],
+            &none,
+            0,
+        ),
         // Another instance is enough.
         (vec![row("b", &[])], &left, 1),
     ] {
@@ -147,9 +197,21 @@ fn the_last_instances_stay_while_their_agents_are_away() {
     assert_eq!(away.missing_nodes(&[]), none);
     // The node is back, and its services are not yet.
     let back = away.follow(&[], &none, NOW + Duration::from_secs(1));
-    assert_eq!((count(&back, NOW), count(&back, NOW + AWAY_TIME_MAX)), (1, 0));
-    assert_eq!(back.follow(&[], &left, NOW + AWAY_TIME_MAX).targets().count(), 0);
-    assert!(back.follow(&[row("a", &[])], &none, NOW).away_until.is_none());
+    assert_eq!(
+        (count(&back, NOW), count(&back, NOW + AWAY_TIME_MAX)),
+        (1, 0)
+    );
+    assert_eq!(
+        back.follow(&[], &left, NOW + AWAY_TIME_MAX)
+            .targets()
+            .count(),
+        0
+    );
+    assert!(
+        back.follow(&[row("a", &[])], &none, NOW)
+            .away_until
+            .is_none()
+    );
 }
 
 #[test]
@@ -158,12 +220,22 @@ fn the_closest_instances_come_first_and_others_when_those_fail() {
     let selection = selection(Policy::RoundRobin, Prefer::Zone, &places);
     assert_eq!(shares(&selection, &[]), [0, 500, 0, 500]);
     assert_eq!(shares(&selection, &["1".to_owned()]), [0, 0, 0, 1000]);
-    for target in selection.targets().filter(|target| target.instance.zone == "a") {
+    for target in selection
+        .targets()
+        .filter(|target| target.instance.zone == "a")
+    {
         target.learn(RequestResult::Unreachable, NOW);
     }
     assert_eq!(shares(&selection, &[]), [500, 0, 500, 0]);
-    let out: Vec<_> = selection.status(NOW).into_iter().map(|status| status.out).collect();
-    assert!(out[0].starts_with("it failed") && out[2].is_empty(), "{out:?}");
+    let out: Vec<_> = selection
+        .status(NOW)
+        .into_iter()
+        .map(|status| status.out)
+        .collect();
+    assert!(
+        out[0].starts_with("it failed") && out[2].is_empty(),
+        "{out:?}"
+    );
     let out = selection.status(2 * NOW).pop().unwrap().out;
     assert_eq!(out, "closer instances get the requests");
 }
@@ -177,7 +249,15 @@ fn an_ejected_instance_gets_requests_only_if_all_are() {
     targets[1].learn(RequestResult::Unreachable, NOW);
     assert!(shares(&selection, &[]).iter().all(|share| *share > 400));
     let all = ["0".to_owned(), "1".to_owned()];
-    assert!(selection.select(&Request { now: NOW, tried: &all, ..Request::default() }).is_none());
+    assert!(
+        selection
+            .select(&Request {
+                now: NOW,
+                tried: &all,
+                ..Request::default()
+            })
+            .is_none()
+    );
 }
 
 #[test]
@@ -216,7 +296,12 @@ fn a_full_instance_gets_no_more() {
 fn only_the_keys_of_a_missing_instance_move() {
     let selection = selection(Policy::Hash, Prefer::Any, &[(1, ""), (1, ""), (1, "")]);
     let select = |key, tried: &[String]| {
-        let request = Request { now: NOW, key, tried, ..Request::default() };
+        let request = Request {
+            now: NOW,
+            key,
+            tried,
+            ..Request::default()
+        };
         selection.select(&request).unwrap().instance.id.clone()
     };
     for key in 0..1000 {
@@ -230,8 +315,10 @@ fn a_change_of_the_instances_keeps_what_is_known_of_the_others() {
     let selection = selection(Policy::RoundRobin, Prefer::Any, &[(1, ""), (1, "")]);
     let open = selection.targets().next().unwrap().begin();
     let changed = selection.update(vec![instance(2, 1, ""), instance(0, 3, "")], NOW);
-    let open_requests: Vec<_> =
-        changed.targets().map(|target| (target.instance.id.clone(), target.open())).collect();
+    let open_requests: Vec<_> = changed
+        .targets()
+        .map(|target| (target.instance.id.clone(), target.open()))
+        .collect();
     assert_eq!(open_requests, [("2".to_owned(), 0), ("0".to_owned(), 1)]);
     drop(open);
     assert!(changed.targets().all(|target| target.open() == 0));
@@ -245,23 +332,43 @@ fn a_change_of_the_instances_keeps_what_is_known_of_the_others() {
 #[test]
 fn a_selection_with_other_settings_goes_on_with_what_is_known() {
     let earlier = selection(Policy::RoundRobin, Prefer::Any, &[(1, "b"), (1, "a")]);
-    earlier.targets().next().unwrap().learn(RequestResult::Unreachable, NOW);
+    earlier
+        .targets()
+        .next()
+        .unwrap()
+        .learn(RequestResult::Unreachable, NOW);
     let by_zone = selection(Policy::LeastRequests, Prefer::Zone, &[]);
     let next = by_zone.take_over(&earlier, NOW);
-    let zones: Vec<_> = next.targets().map(|target| &*target.instance.zone).collect();
+    let zones: Vec<_> = next
+        .targets()
+        .map(|target| &*target.instance.zone)
+        .collect();
     assert_eq!(zones, ["a", "b"]);
     assert!(next.is_known && next.targets().last().unwrap().is_ejected(NOW));
 }
 
 #[test]
 fn a_drained_instance_is_the_last_resort_even_if_it_is_the_closest() {
-    let drained = Instance { is_drained: true, ..instance(0, 1, "a") };
+    let drained = Instance {
+        is_drained: true,
+        ..instance(0, 1, "a")
+    };
     let before = selection(Policy::RoundRobin, Prefer::Node, &[(1, "a"), (1, "b")]);
     let after = before.update_all(vec![drained.clone(), instance(1, 1, "b")], Vec::new(), NOW);
     let outs = |selection: &Selection| -> Vec<_> {
-        selection.status(2 * NOW).into_iter().map(|it| (it.out, it.out_for.to_std())).collect()
+        selection
+            .status(2 * NOW)
+            .into_iter()
+            .map(|it| (it.out, it.out_for.to_std()))
+            .collect()
     };
     let works = (String::new(), Duration::ZERO);
-    assert_eq!(outs(&after), [works.clone(), ("it is drained".to_owned(), NOW)]);
-    assert_eq!(outs(&after.update_all(vec![drained], Vec::new(), NOW)), [works]);
+    assert_eq!(
+        outs(&after),
+        [works.clone(), ("it is drained".to_owned(), NOW)]
+    );
+    assert_eq!(
+        outs(&after.update_all(vec![drained], Vec::new(), NOW)),
+        [works]
+    );
 }

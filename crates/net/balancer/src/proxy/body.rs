@@ -86,7 +86,11 @@ impl AnswerBody {
                 .get(CONTENT_TYPE)
                 .is_none_or(|it| it.as_bytes().starts_with(b"application/grpc"))
             && !headers.contains_key(GRPC_STATUS);
-        let mut body = AnswerBody::Instance { body, lease, needs_status };
+        let mut body = AnswerBody::Instance {
+            body,
+            lease,
+            needs_status,
+        };
         if body.is_end_stream() {
             body.end();
         }
@@ -95,20 +99,34 @@ impl AnswerBody {
 
     /// The trailers for a call of gRPC whose time is over. None for any other answer.
     pub fn status_of_timeout(&self) -> Option<HeaderMap> {
-        matches!(self, AnswerBody::Instance { needs_status: true, .. })
-            .then(|| grpc_status(GRPC_DEADLINE_EXCEEDED, "the request timeout has expired"))
+        matches!(
+            self,
+            AnswerBody::Instance {
+                needs_status: true,
+                ..
+            }
+        )
+        .then(|| grpc_status(GRPC_DEADLINE_EXCEEDED, "the request timeout has expired"))
     }
 
     /// The trailers for a call of gRPC that is no longer allowed. None for any other answer.
     pub fn status_of_denial(&self) -> Option<HeaderMap> {
-        matches!(self, AnswerBody::Instance { needs_status: true, .. })
-            .then(|| grpc_status(GRPC_PERMISSION_DENIED, REVOKED_TEXT))
+        matches!(
+            self,
+            AnswerBody::Instance {
+                needs_status: true,
+                ..
+            }
+        )
+        .then(|| grpc_status(GRPC_PERMISSION_DENIED, REVOKED_TEXT))
     }
 
     /// The answer is complete: its connection can carry the next request, unless the instance has
     /// refused a part of this one.
     fn end(&mut self) {
-        let AnswerBody::Instance { body, lease, .. } = std::mem::take(self) else { return };
+        let AnswerBody::Instance { body, lease, .. } = std::mem::take(self) else {
+            return;
+        };
         let is_cut = lease.refused.is_some_and(|request| !request.is_complete());
         match (body, lease.owner) {
             (InstanceBody::Http1(connection), _) if is_cut => connection.abort_upload(),
@@ -146,7 +164,10 @@ impl Body for WatchedBody<'_> {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let polled = Pin::new(&mut *self.body).poll_frame(context);
         if let (Some(exchange), Poll::Ready(Some(frame))) = (self.exchange, &polled) {
-            match frame.as_ref().map(|frame| (frame.data_ref(), frame.trailers_ref())) {
+            match frame
+                .as_ref()
+                .map(|frame| (frame.data_ref(), frame.trailers_ref()))
+            {
                 Ok((Some(data), _)) => exchange.note_sent(data.len()),
                 _ if self.has_client_closed => {}
                 Ok((_, Some(trailers))) => exchange.note_trailers(trailers),
@@ -173,7 +194,11 @@ pub(super) fn pass_on(
 ) -> Result<Response<AnswerBody>, Refusal> {
     if has_other_coding(answer.headers(), &["chunked", "identity"]) {
         let text = "the instance's response uses a transfer coding other than chunked";
-        return Err(Refusal::failed(StatusCode::BAD_GATEWAY, text.to_owned(), Failure::Broken));
+        return Err(Refusal::failed(
+            StatusCode::BAD_GATEWAY,
+            text.to_owned(),
+            Failure::Broken,
+        ));
     }
     prepare_answer(answer.headers_mut());
     // Clients with HTTP/2 would miss the body. Source: RFC 9110, section 8.6.
@@ -188,7 +213,10 @@ pub(super) fn pass_on(
 }
 
 fn is_cancellation(error: &BoxError) -> bool {
-    error.downcast_ref::<h2::Error>().and_then(h2::Error::reason) == Some(h2::Reason::CANCEL)
+    error
+        .downcast_ref::<h2::Error>()
+        .and_then(h2::Error::reason)
+        == Some(h2::Reason::CANCEL)
 }
 
 fn grpc_status(code: &'static str, message: &'static str) -> HeaderMap {
@@ -198,7 +226,9 @@ fn grpc_status(code: &'static str, message: &'static str) -> HeaderMap {
 
 /// True if the instance has ended only this call. The client gets the same reason.
 fn is_reset(error: &BoxError) -> bool {
-    error.downcast_ref::<h2::Error>().is_some_and(|cause| cause.is_reset() && cause.is_remote())
+    error
+        .downcast_ref::<h2::Error>()
+        .is_some_and(|cause| cause.is_reset() && cause.is_remote())
 }
 
 /// Adds the status of a gRPC call that ends without one. Clients may repeat such a call elsewhere.
@@ -217,7 +247,10 @@ fn with_status(
     if !is_broken || !std::mem::take(needs_status) {
         return frame;
     }
-    let status = grpc_status(GRPC_UNAVAILABLE, "the instance ended the call without a status");
+    let status = grpc_status(
+        GRPC_UNAVAILABLE,
+        "the instance ended the call without a status",
+    );
     Some(Ok(Frame::trailers(status)))
 }
 
@@ -231,12 +264,17 @@ impl Body for AnswerBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = match &mut *self {
             AnswerBody::Text(text) => text.take().map(Frame::data).map(Ok),
-            AnswerBody::Instance { body: InstanceBody::Http1(connection), .. } => {
+            AnswerBody::Instance {
+                body: InstanceBody::Http1(connection),
+                ..
+            } => {
                 ready!(connection.poll_frame(context).map_err(Into::into))
             }
-            AnswerBody::Instance { body: InstanceBody::Http2(body), needs_status, .. } => {
-                with_status(ready!(body.inflow.poll_frame(context)), needs_status)
-            }
+            AnswerBody::Instance {
+                body: InstanceBody::Http2(body),
+                needs_status,
+                ..
+            } => with_status(ready!(body.inflow.poll_frame(context)), needs_status),
             AnswerBody::Failed(error) => {
                 return Poll::Ready(Some(Err(std::mem::replace(error, "it has failed".into()))));
             }
@@ -261,12 +299,15 @@ impl Body for AnswerBody {
     fn is_end_stream(&self) -> bool {
         match self {
             AnswerBody::Text(text) => text.is_none(),
-            AnswerBody::Instance { body: InstanceBody::Http1(connection), .. } => {
-                connection.bytes_left() == Some(0)
-            }
-            AnswerBody::Instance { body: InstanceBody::Http2(body), needs_status, .. } => {
-                body.inflow.is_end_stream() && !needs_status
-            }
+            AnswerBody::Instance {
+                body: InstanceBody::Http1(connection),
+                ..
+            } => connection.bytes_left() == Some(0),
+            AnswerBody::Instance {
+                body: InstanceBody::Http2(body),
+                needs_status,
+                ..
+            } => body.inflow.is_end_stream() && !needs_status,
             AnswerBody::Failed(_) => false,
         }
     }
@@ -274,12 +315,14 @@ impl Body for AnswerBody {
     fn size_hint(&self) -> SizeHint {
         let length = match self {
             AnswerBody::Text(text) => Some(text.as_ref().map_or(0, |text| text.len() as u64)),
-            AnswerBody::Instance { body: InstanceBody::Http1(connection), .. } => {
-                connection.bytes_left()
-            }
-            AnswerBody::Instance { body: InstanceBody::Http2(body), .. } => {
-                body.inflow.bytes_left()
-            }
+            AnswerBody::Instance {
+                body: InstanceBody::Http1(connection),
+                ..
+            } => connection.bytes_left(),
+            AnswerBody::Instance {
+                body: InstanceBody::Http2(body),
+                ..
+            } => body.inflow.bytes_left(),
             AnswerBody::Failed(_) => None,
         };
         length.map_or_else(SizeHint::default, SizeHint::with_exact)

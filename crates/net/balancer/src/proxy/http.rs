@@ -67,7 +67,10 @@ impl Answer {
 
     pub fn of(refusal: Refusal) -> Answer {
         let is_cancelled = refusal.is_cancelled;
-        Answer { is_cancelled, ..Answer::new(refusal.into_response().map(AnswerBody::text)) }
+        Answer {
+            is_cancelled,
+            ..Answer::new(refusal.into_response().map(AnswerBody::text))
+        }
     }
 }
 
@@ -89,7 +92,8 @@ impl Worker {
     fn current(&self) -> Rc<Current> {
         let mut changes = self.changes.borrow_mut();
         if changes.has_changed().unwrap_or(false) {
-            self.current.replace(Current::new(changes.borrow_and_update().clone()));
+            self.current
+                .replace(Current::new(changes.borrow_and_update().clone()));
         }
         self.current.borrow().clone()
     }
@@ -120,8 +124,10 @@ impl Worker {
         way: Way<'_>,
     ) -> Answer {
         let (mut parts, body) = request.into_parts();
-        let (interim, is_connect) =
-            (Interim::new(way, &mut parts), parts.method == hyper::Method::CONNECT);
+        let (interim, is_connect) = (
+            Interim::new(way, &mut parts),
+            parts.method == hyper::Method::CONNECT,
+        );
         let is_http2 = parts.version == Version::HTTP_2;
         let (exchange, mut deadline) = (OnceCell::new(), None);
         let request = Request::from_parts(parts, body.clone());
@@ -134,7 +140,11 @@ impl Worker {
             }
             pending().await
         };
-        let mut waiting = WaitingClient { exchange: &exchange, body: &body, is_answered: false };
+        let mut waiting = WaitingClient {
+            exchange: &exchange,
+            body: &body,
+            is_answered: false,
+        };
         let forwarded = tokio::select! {
             biased;
             it = self.forward(request, client, &interim, &exchange, &mut deadline) => it,
@@ -148,20 +158,41 @@ impl Worker {
         let (mut answer, problem) = match forwarded {
             Ok(response) => {
                 let ends_connection = interim.awaits_continue() && !body.has_begun();
-                (Answer { deadline, ends_connection, ..Answer::new(response) }, String::new())
+                (
+                    Answer {
+                        deadline,
+                        ends_connection,
+                        ..Answer::new(response)
+                    },
+                    String::new(),
+                )
             }
             Err(refusal) => {
-                let refusal = if body.is_too_long() { Refusal::body_too_long() } else { refusal };
+                let refusal = if body.is_too_long() {
+                    Refusal::body_too_long()
+                } else {
+                    refusal
+                };
                 if let Some((exchange, failure)) = exchange.as_ref().zip(refusal.failure) {
                     exchange.fail(failure);
                 }
                 let problem = refusal.problem().to_owned();
                 let ends_connection = is_connect || !body.is_complete();
-                (Answer { ends_connection, ..Answer::of(refusal) }, problem)
+                (
+                    Answer {
+                        ends_connection,
+                        ..Answer::of(refusal)
+                    },
+                    problem,
+                )
             }
         };
         if let Some(exchange) = &exchange {
-            exchange.answer(answer.response.status(), answer.response.headers_mut(), &problem);
+            exchange.answer(
+                answer.response.status(),
+                answer.response.headers_mut(),
+                &problem,
+            );
         }
         Answer { exchange, ..answer }
     }
@@ -190,7 +221,13 @@ impl Worker {
             }
             Decider::Director(_, decides) => {
                 let (settings, routed) = (&current.rules.settings, &self.routed);
-                let dispatch = Dispatch { routed, client, interim, exchange, body: &body };
+                let dispatch = Dispatch {
+                    routed,
+                    client,
+                    interim,
+                    exchange,
+                    body: &body,
+                };
                 let (backend, route) =
                     director::prepare(decides, settings, &mut parts, dispatch).await?;
                 current = self.routed.of_backend(&backend, &client.own_upstreams);
@@ -207,7 +244,9 @@ impl Worker {
             gathered.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
             // Even an empty body is announced.
             let length = body.size_hint().exact();
-            parts.headers.extend(length.map(|length| (CONTENT_LENGTH, length.into())));
+            parts
+                .headers
+                .extend(length.map(|length| (CONTENT_LENGTH, length.into())));
         }
         let limit =
             Deadline::new(current.rules.settings.request_timeout.to_std(), &body).map(Box::new);
@@ -232,15 +271,26 @@ impl Worker {
     fn switch(
         &self,
         answer: Response<InstanceBody>,
-        Route { service, upgrade, exchange, .. }: Route,
+        Route {
+            service,
+            upgrade,
+            exchange,
+            ..
+        }: Route,
         client: Rc<Client>,
         lease: Lease,
     ) -> Result<Response<AnswerBody>, Refusal> {
         let (head, body) = answer.into_parts();
         let (Some(of_client), InstanceBody::Http1(mut instance)) = (upgrade, body) else {
-            let text =
-                format!("an instance of {} switched protocols without being asked", service.name);
-            return Err(Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken));
+            let text = format!(
+                "an instance of {} switched protocols without being asked",
+                service.name
+            );
+            return Err(Refusal::failed(
+                StatusCode::BAD_GATEWAY,
+                text,
+                Failure::Broken,
+            ));
         };
         let open = lease.open;
         let tunnel = async move {
@@ -281,7 +331,10 @@ impl WaitingClient<'_> {
     async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
         let closed = poll_fn(|_| {
             let has_ended = || interim.link().is_some_and(|link| link.has_ended());
-            self.exchange.get().filter(|_| has_ended()).map_or(Poll::Pending, Poll::Ready)
+            self.exchange
+                .get()
+                .filter(|_| has_ended())
+                .map_or(Poll::Pending, Poll::Ready)
         });
         closed.await.note_departure(self.body.time_since_upload());
         pending().await

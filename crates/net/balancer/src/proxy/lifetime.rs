@@ -56,7 +56,10 @@ impl LifetimeWatch {
         let follower: Pin<Box<dyn Future<Output = ()> + Send>> =
             Box::pin(stage.clone().follow(lifetime));
         let task = tokio::spawn(follower);
-        LifetimeWatch { stage, _task: AbortOnDropHandle::new(task) }
+        LifetimeWatch {
+            stage,
+            _task: AbortOnDropHandle::new(task),
+        }
     }
 
     pub fn stage(&self) -> Arc<Stage> {
@@ -84,7 +87,10 @@ impl LifetimeWatch {
 
 impl Stage {
     async fn follow(self: Arc<Self>, lifetime: Lifetime) {
-        let Lifetime { retirement, mut end } = lifetime;
+        let Lifetime {
+            retirement,
+            mut end,
+        } = lifetime;
         tokio::select! {
             () = &mut end => {}
             () = retirement => {

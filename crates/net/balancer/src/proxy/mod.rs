@@ -98,7 +98,9 @@ impl Proxy {
             end: CancellationToken::new(),
         });
         let start = |number| {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
             let (listener, shared) = (listener.try_clone()?, shared.clone());
             let thread = std::thread::Builder::new().name(format!("balancer{number}"));
             thread.spawn(move || {
@@ -108,13 +110,19 @@ impl Proxy {
             })
         };
         let threads = (0..threads.max(1)).map(start).collect::<io::Result<_>>()?;
-        Ok(Proxy { address: listener.local_addr()?, shared, threads })
+        Ok(Proxy {
+            address: listener.local_addr()?,
+            shared,
+            threads,
+        })
     }
 
     /// Follows other rules from the next request on. All connections stay open.
     pub fn change(&self, rules: Rules) {
         rules.inherit(&self.shared.rules());
-        self.shared.room.resize(rules.settings.limits.max_connections);
+        self.shared
+            .room
+            .resize(rules.settings.limits.max_connections);
         self.shared.rules.send_replace(Arc::new(rules));
     }
 
@@ -135,7 +143,10 @@ impl Proxy {
     }
 
     pub fn observer(&self) -> Observer {
-        Observer { address: self.address, shared: Arc::downgrade(&self.shared) }
+        Observer {
+            address: self.address,
+            shared: Arc::downgrade(&self.shared),
+        }
     }
 }
 
@@ -149,7 +160,9 @@ impl Shared {
 impl Observer {
     /// The services that have had requests, with all their instances. Empty if the balancer ended.
     pub fn status(&self) -> Vec<BalancedService> {
-        let Some(shared) = self.shared.upgrade() else { return Vec::new() };
+        let Some(shared) = self.shared.upgrade() else {
+            return Vec::new();
+        };
         let rules = shared.rules();
         let mut services = rules.services.status(self.address);
         for service in &mut services {
@@ -232,18 +245,34 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
 /// Serves a connection by a task of its own.
 fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
     let (worker, rules) = (worker.clone(), worker.shared.rules());
-    let (limits, local) = (&rules.settings.limits, stream.local_addr().unwrap_or(client));
+    let (limits, local) = (
+        &rules.settings.limits,
+        stream.local_addr().unwrap_or(client),
+    );
     // A listener for both families shows IPv4 addresses in the form of IPv6.
     let [client, local] =
         [client, local].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
-    let stream = Socket::new(stream, limits.dead_peer_timeout, Some(permit.pause_limit(limits)));
+    let stream = Socket::new(
+        stream,
+        limits.dead_peer_timeout,
+        Some(permit.pause_limit(limits)),
+    );
     let (addresses, handshake_time_max) = (Addresses { client, local }, limits.handshake_timeout);
     worker.connections.clone().spawn_local(async move {
         if let Some(router) = rules.router.clone() {
             // They would keep all that the owner had when the client came.
             drop(rules);
-            let arrival = Arrival { socket: stream, addresses, handshake_time_max };
-            let Some(Admitted { stream, addresses, session }) = router.admit(arrival).await else {
+            let arrival = Arrival {
+                socket: stream,
+                addresses,
+                handshake_time_max,
+            };
+            let Some(Admitted {
+                stream,
+                addresses,
+                session,
+            }) = router.admit(arrival).await
+            else {
                 return;
             };
             return match session.is_http() {
@@ -276,7 +305,9 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
 
 /// The clients that wait for a listener, which then ends.
 fn waiting(listener: tokio::net::TcpListener) -> Vec<(TcpStream, SocketAddr)> {
-    let Ok(listener) = listener.into_std() else { return Vec::new() };
+    let Ok(listener) = listener.into_std() else {
+        return Vec::new();
+    };
     let register = |(stream, client): (std::net::TcpStream, SocketAddr)| {
         stream.set_nonblocking(true).ok()?;
         Some((TcpStream::from_std(stream).ok()?, client))

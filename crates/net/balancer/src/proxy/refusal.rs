@@ -39,7 +39,13 @@ pub enum Failure {
 
 impl Refusal {
     pub fn new(status: StatusCode, text: impl Into<String>) -> Refusal {
-        Refusal { status, text: text.into(), is_cancelled: false, failure: None, response: None }
+        Refusal {
+            status,
+            text: text.into(),
+            is_cancelled: false,
+            failure: None,
+            response: None,
+        }
     }
 
     /// The client gets this response, with the length that its body has.
@@ -49,14 +55,23 @@ impl Refusal {
         if matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
             response.body_mut().clear();
         }
-        Refusal { response: Some(Box::new(response)), ..Refusal::new(status, "") }
+        Refusal {
+            response: Some(Box::new(response)),
+            ..Refusal::new(status, "")
+        }
     }
 
     #[must_use]
     pub fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Refusal {
-        let mut response = self.response.take().unwrap_or_else(|| Box::new(self.as_text()));
+        let mut response = self
+            .response
+            .take()
+            .unwrap_or_else(|| Box::new(self.as_text()));
         response.headers_mut().insert(name, value);
-        Refusal { response: Some(response), ..self }
+        Refusal {
+            response: Some(response),
+            ..self
+        }
     }
 
     pub fn text(&self) -> &str {
@@ -73,12 +88,19 @@ impl Refusal {
     }
 
     pub(in crate::proxy) fn failed(status: StatusCode, text: String, failure: Failure) -> Refusal {
-        Refusal { failure: Some(failure), ..Refusal::new(status, text) }
+        Refusal {
+            failure: Some(failure),
+            ..Refusal::new(status, text)
+        }
     }
 
     /// What an operator should know of it; empty if it is the client's doing.
     pub(in crate::proxy) fn problem(&self) -> &str {
-        if self.status.is_client_error() || self.is_cancelled { "" } else { &self.text }
+        if self.status.is_client_error() || self.is_cancelled {
+            ""
+        } else {
+            &self.text
+        }
     }
 
     pub fn ambiguous_path() -> Refusal {
@@ -108,17 +130,29 @@ impl Refusal {
             )
         } else {
             let (tags, filter) = settings.selected(name);
-            let tags: String = tags.iter().map(|tag| format!(" with the tag {tag}")).collect();
-            let filter =
-                if filter.is_empty() { "" } else { &format!(" for which {filter} is true") };
+            let tags: String = tags
+                .iter()
+                .map(|tag| format!(" with the tag {tag}"))
+                .collect();
+            let filter = if filter.is_empty() {
+                ""
+            } else {
+                &format!(" for which {filter} is true")
+            };
             format!("the catalog has no instance of {name}{tags}{filter}")
         };
-        let failure = if is_at_limit { Failure::AtLimit } else { Failure::NoInstance };
+        let failure = if is_at_limit {
+            Failure::AtLimit
+        } else {
+            Failure::NoInstance
+        };
         Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure)
     }
 
     pub(in crate::proxy) fn into_response(mut self) -> Response<Bytes> {
-        self.response.take().map_or_else(|| self.as_text(), |response| *response)
+        self.response
+            .take()
+            .map_or_else(|| self.as_text(), |response| *response)
     }
 
     fn as_text(&self) -> Response<Bytes> {
@@ -127,7 +161,9 @@ impl Refusal {
         let kind = HeaderValue::from_static("text/plain; charset=utf-8");
         response.headers_mut().insert(CONTENT_TYPE, kind);
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
-            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+            response
+                .headers_mut()
+                .insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         response
     }

@@ -55,7 +55,10 @@ impl Room {
     pub fn try_enter(self: &Arc<Room>) -> Option<Permit> {
         let one_more = |used| (used < self.size.load(Relaxed)).then_some(used + 1);
         let entered = self.used.fetch_update(Relaxed, Relaxed, one_more);
-        entered.inspect_err(|_| self.ask_for_room()).ok().map(|_| Permit(self.clone()))
+        entered
+            .inspect_err(|_| self.ask_for_room())
+            .ok()
+            .map(|_| Permit(self.clone()))
     }
 
     /// Waits until somebody needs room.
@@ -65,7 +68,10 @@ impl Room {
 
     fn ask_for_room(&self) {
         self.wanted.notify_waiters();
-        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned_at = self
+            .warned_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *warned_at = Some(Instant::now());
             let max_connections = self.size.load(Relaxed);
@@ -83,7 +89,10 @@ impl Room {
 
 impl Permit {
     pub fn pause_limit(&self, limits: &Limits) -> PauseLimit {
-        PauseLimit { room: self.0.clone(), send_timeout: limits.send_timeout }
+        PauseLimit {
+            room: self.0.clone(),
+            send_timeout: limits.send_timeout,
+        }
     }
 }
 
@@ -129,9 +138,18 @@ mod tests {
     fn a_pause_has_no_end_unless_the_room_is_full_or_a_timeout_is_set() {
         let (room, hour) = (Arc::<Room>::default(), Duration::from_secs(3600));
         room.resize(1);
-        let pause_limit = PauseLimit { room: room.clone(), send_timeout: Duration::ZERO };
+        let pause_limit = PauseLimit {
+            room: room.clone(),
+            send_timeout: Duration::ZERO,
+        };
         assert!(!pause_limit.is_over(hour));
-        assert!(PauseLimit { send_timeout: hour, ..pause_limit.clone() }.is_over(hour));
+        assert!(
+            PauseLimit {
+                send_timeout: hour,
+                ..pause_limit.clone()
+            }
+            .is_over(hour)
+        );
         let _permit = room.try_enter().unwrap();
         assert!(room.try_enter().is_none());
         assert!(pause_limit.is_over(hour) && !pause_limit.is_over(Duration::from_secs(59)));

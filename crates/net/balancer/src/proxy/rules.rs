@@ -46,15 +46,20 @@ impl Rules {
         tls: &TlsConfigs,
         own_place: Instance,
     ) -> io::Result<(Rules, mpsc::Receiver<Instances>)> {
-        for route in settings.routes.iter_mut().filter(|route| !route.path.is_empty()) {
+        for route in settings
+            .routes
+            .iter_mut()
+            .filter(|route| !route.path.is_empty())
+        {
             route.path = path::canonical_prefix(&route.path);
         }
         let (by_host, routes) = (settings.service == BY_HOST, settings.routes.len());
         let (services, followed) = Services::new(settings.selection(own_place), by_host, routes);
         // Their instances are known before the first request.
         let of_routes = settings.routes.iter().map(|route| &route.service);
-        for name in
-            of_routes.chain([&settings.service]).filter(|name| !["", BY_HOST].contains(&&***name))
+        for name in of_routes
+            .chain([&settings.service])
+            .filter(|name| !["", BY_HOST].contains(&&***name))
         {
             services.get(name);
         }
@@ -62,7 +67,10 @@ impl Rules {
         let of_instances = tls.of_instances.as_ref();
         let instance_tls = of_instances.map(|config| InstanceTls::new(config, protocol, name));
         let rules = Rules {
-            tls: tls.of_clients.as_ref().map(|config| tls::acceptor(config, protocol)),
+            tls: tls
+                .of_clients
+                .as_ref()
+                .map(|config| tls::acceptor(config, protocol)),
             instance_tls: instance_tls.transpose()?,
             settings,
             services,
@@ -84,7 +92,11 @@ impl Rules {
         limits: Limits,
         trusted_proxies: Vec<IpNet>,
     ) -> Rules {
-        let settings = LoadBalancer { limits, trusted_proxies, ..LoadBalancer::default() };
+        let settings = LoadBalancer {
+            limits,
+            trusted_proxies,
+            ..LoadBalancer::default()
+        };
         Rules::of_admission(Arc::new(ByRouter(router)), settings)
     }
 
@@ -92,7 +104,13 @@ impl Rules {
     /// count: each backend has its own.
     pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
         let (services, _) = Services::new(Default::default(), false, 0);
-        Rules { settings, services, tls: None, instance_tls: None, router: Some(admission) }
+        Rules {
+            settings,
+            services,
+            tls: None,
+            instance_tls: None,
+            router: Some(admission),
+        }
     }
 
     /// Begins with the instances of the rules before, until the catalog was read. That may take
@@ -109,12 +127,21 @@ impl Rules {
     pub(super) fn dialer(&self) -> Dialer {
         let (connect_timeout, limits) =
             (self.settings.connect_timeout.to_std(), self.settings.limits);
-        Dialer { tls: self.instance_tls.clone(), connect_timeout, limits, preamble: None }
+        Dialer {
+            tls: self.instance_tls.clone(),
+            connect_timeout,
+            limits,
+            preamble: None,
+        }
     }
 
     /// The service for a request, which gets the path that the routes have seen.
     pub(super) fn service_of(&self, parts: &mut Parts) -> Result<Arc<Service>, Refusal> {
-        let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+        let host = parts
+            .headers
+            .get(HOST)
+            .and_then(|host| host.to_str().ok())
+            .unwrap_or_default();
         let refusal = |error| match error {
             RouteError::Ambiguous => Refusal::ambiguous_path(),
             RouteError::NoService => Refusal::new(
@@ -126,7 +153,10 @@ impl Rules {
             ),
         };
         let found = destination(&self.settings, host, parts.uri.path());
-        let Destination { service: name, path } = found.map_err(refusal)?;
+        let Destination {
+            service: name,
+            path,
+        } = found.map_err(refusal)?;
         path.map_or(Ok(()), |path| set_path(parts, path))?;
         self.services.get(&name).ok_or_else(|| {
             let text = "requests for too many different services at a time";

@@ -66,7 +66,16 @@ impl Services {
     ) -> (Services, mpsc::Receiver<Instances>) {
         let (new, followed) = mpsc::channel(SERVICES_MAX + routes);
         let balancer = random();
-        (Services { settings, known: RwLock::default(), by_host, new, balancer }, followed)
+        (
+            Services {
+                settings,
+                known: RwLock::default(),
+                by_host,
+                new,
+                balancer,
+            },
+            followed,
+        )
     }
 
     /// Ends what nobody has used for a while, if requests name the services.
@@ -86,7 +95,12 @@ impl Services {
         let is_current = |service: &Service| {
             service.is_followed() || now_ms < service.made_at_ms + MISSING_MS_MAX
         };
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        let known = self
+            .known
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(name)
+            .cloned();
         if let Some(service) = known.filter(|known| is_current(known)) {
             service.used_at_ms.store(now_ms, Relaxed);
             return Some(service);
@@ -100,7 +114,9 @@ impl Services {
                     (is_real, service.used_at_ms.load(Relaxed))
                 };
                 let oldest = known.iter().min_by_key(|(_, service)| rank(service));
-                let oldest = oldest.map(|(name, _)| name.clone()).filter(|_| self.by_host)?;
+                let oldest = oldest
+                    .map(|(name, _)| name.clone())
+                    .filter(|_| self.by_host)?;
                 known.remove(&oldest);
             }
             let service = self.create(name);
@@ -129,7 +145,11 @@ impl Services {
     pub fn inherit(&self, others: &Services, selects_same: impl Fn(&str) -> bool) {
         let is_needed = |name: &str| {
             self.by_host
-                || self.known.read().unwrap_or_else(PoisonError::into_inner).contains_key(name)
+                || self
+                    .known
+                    .read()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .contains_key(name)
         };
         for other in others.all() {
             let name = &other.name;
@@ -137,7 +157,9 @@ impl Services {
                 continue;
             }
             let earlier = other.selection.borrow().clone();
-            let Some(successor) = self.get(name).filter(|_| earlier.is_known) else { continue };
+            let Some(successor) = self.get(name).filter(|_| earlier.is_known) else {
+                continue;
+            };
             successor.selection.send_if_modified(|known| {
                 let is_new = !known.is_known;
                 if is_new {
@@ -153,7 +175,12 @@ impl Services {
         let status = |service: &Arc<Service>| {
             let instances = service.selection.borrow().clone().status(now());
             let (listen, service) = (listen.to_string(), service.name.clone());
-            BalancedService { listen, service, instances, ..BalancedService::default() }
+            BalancedService {
+                listen,
+                service,
+                instances,
+                ..BalancedService::default()
+            }
         };
         self.all().iter().map(status).collect()
     }
@@ -172,7 +199,12 @@ impl Services {
 
     /// Returns the services in the order of their names.
     fn all(&self) -> Vec<Arc<Service>> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+        self.known
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values()
+            .cloned()
+            .collect()
     }
 }
 
@@ -207,7 +239,12 @@ impl Service {
 impl Instances {
     pub(super) fn of(service: &Arc<Service>, by_host: bool) -> Instances {
         let (target, changes) = (Arc::downgrade(service), service.selection.subscribe());
-        Instances { service: service.name.clone(), target, changes, by_host }
+        Instances {
+            service: service.name.clone(),
+            target,
+            changes,
+            by_host,
+        }
     }
 
     /// Waits until the balancer does not need them any more.
@@ -224,7 +261,9 @@ impl Instances {
     /// Replaces the instances. Requests under way at those that are gone end as usual. False if the
     /// balancer does not need them any more.
     pub fn set(&self, instances: Vec<Instance>) -> bool {
-        let Some(service) = self.target.upgrade() else { return false };
+        let Some(service) = self.target.upgrade() else {
+            return false;
+        };
         let changed = service.selection.borrow().update(instances, now());
         service.selection.send_replace(Arc::new(changed));
         true
@@ -239,8 +278,11 @@ impl Instances {
     /// The same for an answer that is not decoded yet.
     #[deprecated(note = "decode the answer once, and use `nodes_missing_from` and `set_rows`")]
     pub fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String> {
-        let rows = Instances::decode(answer).ok().filter(|_| self.target.strong_count() > 0);
-        rows.map(|rows| self.nodes_missing_from(&rows)).unwrap_or_default()
+        let rows = Instances::decode(answer)
+            .ok()
+            .filter(|_| self.target.strong_count() > 0);
+        rows.map(|rows| self.nodes_missing_from(&rows))
+            .unwrap_or_default()
     }
 
     /// The rows in an answer of `health/service`.
@@ -263,7 +305,9 @@ impl Instances {
     pub fn take_over(&self, answer: &[u8], left: &BTreeSet<String>) -> Option<Duration> {
         let began = Instant::now();
         match Instances::decode(answer) {
-            Ok(rows) => self.set_rows(&rows, left).then(|| Instances::pause_after(began.elapsed())),
+            Ok(rows) => self
+                .set_rows(&rows, left)
+                .then(|| Instances::pause_after(began.elapsed())),
             Err(error) => self.target.upgrade().map(|_| {
                 tracing::warn!(
                     service = self.service, %error,
@@ -276,11 +320,14 @@ impl Instances {
 
     /// The same if the token may read no instance.
     pub fn hide(&self) -> Option<Duration> {
-        self.update(&[], &BTreeSet::new(), true).then_some(UPDATE_PAUSE_MIN)
+        self.update(&[], &BTreeSet::new(), true)
+            .then_some(UPDATE_PAUSE_MIN)
     }
 
     fn update(&self, rows: &[CheckServiceNode], left: &BTreeSet<String>, is_hidden: bool) -> bool {
-        let Some(service) = self.target.upgrade() else { return false };
+        let Some(service) = self.target.upgrade() else {
+            return false;
+        };
         let mut selection = service.selection.borrow().follow(rows, left, now());
         selection.is_hidden = is_hidden;
         let is_unknown = rows.is_empty() && selection.targets().next().is_none();
@@ -326,7 +373,10 @@ mod tests {
         let routes = Vec::from_iter((0..SERVICES_MAX * 3).map(route));
         let block = serde_json::json!({ "listen": ":80", "routes": routes });
         let settings = crate::LoadBalancer::parse(&block).unwrap();
-        let tls = crate::proxy::TlsConfigs { of_clients: None, of_instances: None };
+        let tls = crate::proxy::TlsConfigs {
+            of_clients: None,
+            of_instances: None,
+        };
         let (_rules, followed) =
             crate::proxy::Rules::new(settings, &tls, Instance::default()).unwrap();
         assert_eq!(followed.len(), SERVICES_MAX * 3);

@@ -57,7 +57,12 @@ impl Socket {
         // If one fails, the connection may only stay longer, or be slower.
         let _ = stream.set_nodelay(true);
         let (idle, interval) = (part(2), part(2 * KEEPALIVE_PROBES));
-        let _ = Keepalive { idle, interval, probes: KEEPALIVE_PROBES }.enable(&stream);
+        let _ = Keepalive {
+            idle,
+            interval,
+            probes: KEEPALIVE_PROBES,
+        }
+        .enable(&stream);
         Socket {
             observer: Observer::new(&stream, dead_after),
             stream,
@@ -79,7 +84,9 @@ impl Socket {
 
     /// The peer gets a reset, so that it cannot take a part of the data for the whole.
     fn check_lifetime(&self) -> io::Result<()> {
-        let Some(lifetime) = &self.lifetime else { return Ok(()) };
+        let Some(lifetime) = &self.lifetime else {
+            return Ok(());
+        };
         lifetime.check().inspect_err(|_| self.reset_on_close())
     }
 
@@ -99,11 +106,19 @@ impl Socket {
     pub(super) fn probe(&self) -> Probe {
         let (observer, interval) = (self.observer.clone(), self.check_interval());
         let stage = self.lifetime.as_ref().map(LifetimeWatch::stage);
-        Probe { observer, interval, dead_after: self.dead_after, stage }
+        Probe {
+            observer,
+            interval,
+            dead_after: self.dead_after,
+            stage,
+        }
     }
 
     fn check_interval(&self) -> Duration {
-        let of_pause_limit = self.pause_limit.as_ref().map_or(Duration::MAX, PauseLimit::interval);
+        let of_pause_limit = self
+            .pause_limit
+            .as_ref()
+            .map_or(Duration::MAX, PauseLimit::interval);
         of_pause_limit.min(self.dead_after / 4)
     }
 
@@ -160,7 +175,9 @@ impl Probe {
 
     /// True if new requests should take another connection.
     pub fn is_retired(&self) -> bool {
-        self.stage.as_ref().is_some_and(|stage| stage.retired.is_cancelled())
+        self.stage
+            .as_ref()
+            .is_some_and(|stage| stage.retired.is_cancelled())
     }
 
     /// Waits until new requests should take another connection.
@@ -272,7 +289,9 @@ impl AsyncWrite for Socket {
                 self.is_blocked = false;
                 return Poll::Ready(Ok(()));
             }
-            self.closing = Some(Box::pin(sleep(peer.since_sent.clamp(CLOSING_MIN, CLOSING_MAX))));
+            self.closing = Some(Box::pin(sleep(
+                peer.since_sent.clamp(CLOSING_MIN, CLOSING_MAX),
+            )));
         }
     }
 }

@@ -18,7 +18,9 @@ use crate::target::{OpenRequest, RequestResult};
 
 /// Serves a client by one instance until either side ends the connection.
 pub(super) async fn serve(rules: Arc<Rules>, client: ClientStream, address: SocketAddr) {
-    let Some(service) = rules.services.get(&rules.settings.service) else { return };
+    let Some(service) = rules.services.get(&rules.settings.service) else {
+        return;
+    };
     let connected = connect((&rules, &service), rules.dialer(), address.ip(), None).await;
     // As long as somebody has them, their services are followed.
     drop((rules, service));
@@ -36,7 +38,12 @@ pub(super) async fn connect(
     exchange: Option<&dyn Exchange>,
 ) -> Result<(InstanceStream, OpenRequest), Refusal> {
     let failed = |text, failure| Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure);
-    let unknown = || failed("the service is not followed".to_owned(), Failure::NoInstance);
+    let unknown = || {
+        failed(
+            "the service is not followed".to_owned(),
+            Failure::NoInstance,
+        )
+    };
     let settings = &rules.settings;
     let key = settings.hash_on.hash(client, |_| None);
     let (mut tried, mut why) = (Vec::new(), None);
@@ -44,7 +51,12 @@ pub(super) async fn connect(
         let selection = service.selection().await;
         let random = services::random();
         let now = services::now();
-        let request = Request { now, random, key, tried: &tried };
+        let request = Request {
+            now,
+            random,
+            key,
+            tried: &tried,
+        };
         let Some(target) = selection.select(&request) else {
             why.get_or_insert_with(|| Refusal::no_instance(settings, &service.name, &selection));
             break;
@@ -66,7 +78,10 @@ pub(super) async fn connect(
                     target.learn(RequestResult::Unreachable, services::now());
                 }
                 tried.push(target.instance.id.clone());
-                why = Some(failed(format!("{instance}: {reason}"), Failure::Unreachable));
+                why = Some(failed(
+                    format!("{instance}: {reason}"),
+                    Failure::Unreachable,
+                ));
             }
         }
     }

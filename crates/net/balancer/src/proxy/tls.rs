@@ -115,9 +115,18 @@ impl InstanceTls {
             };
             TlsConnector::from(Arc::new(config))
         };
-        let name = Some(server_name).filter(|name| !name.is_empty()).map(name_of).transpose()?;
+        let name = Some(server_name)
+            .filter(|name| !name.is_empty())
+            .map(name_of)
+            .transpose()?;
         let (http1, http2) = (connector(HTTP1), connector(HTTP2));
-        Ok(InstanceTls { http1, http2, server_name: name, name_source: None, lifetimes: None })
+        Ok(InstanceTls {
+            http1,
+            http2,
+            server_name: name,
+            name_source: None,
+            lifetimes: None,
+        })
     }
 
     /// # Errors
@@ -133,7 +142,11 @@ impl InstanceTls {
             Some(name) => name,
             None => name_of(address.rsplit_once(':').map_or(address, |(host, _)| host))?,
         };
-        let connector = if wants_http2 { &self.http2 } else { &self.http1 };
+        let connector = if wants_http2 {
+            &self.http2
+        } else {
+            &self.http1
+        };
         let mut stream = Box::new(connector.connect(name, stream).await?);
         if let Some(lifetime_of) = &self.lifetimes {
             let (socket, tls) = stream.get_mut();
@@ -144,7 +157,10 @@ impl InstanceTls {
 }
 
 fn name_of(host: &str) -> io::Result<ServerName<'static>> {
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+    let host = host
+        .trim_start_matches('[')
+        .trim_end_matches(']')
+        .to_owned();
     let invalid = || format!("{host:?} is not a valid name for a certificate");
     ServerName::try_from(host.clone()).map_err(|_| io::Error::other(invalid()))
 }

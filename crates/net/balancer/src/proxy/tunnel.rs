@@ -34,8 +34,10 @@ pub async fn carry(
     (instance, of_instance): (impl AsyncRead + AsyncWrite, Probe),
 ) {
     let ((from_client, to_client), (from_instance, to_instance)) = (split(client), split(instance));
-    let [client, instance] =
-        &[of_client, of_instance].map(|probe| Side { probe, has_failed: AtomicBool::new(false) });
+    let [client, instance] = &[of_client, of_instance].map(|probe| Side {
+        probe,
+        has_failed: AtomicBool::new(false),
+    });
     let mut up = pin!(one_way((from_client, client), (to_instance, instance)));
     let mut down = pin!(one_way((from_instance, instance), (to_client, client)));
     // Either side may end the connection at any time.
@@ -94,7 +96,10 @@ impl Side {
     fn takes(&self, written: io::Result<()>) -> bool {
         let Err(error) = written else { return true };
         // These mean that it had closed its side before, or that a read has met the failure.
-        if !matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::NotConnected) {
+        if !matches!(
+            error.kind(),
+            ErrorKind::BrokenPipe | ErrorKind::NotConnected
+        ) {
             self.has_failed.store(true, Relaxed);
         }
         false
@@ -116,8 +121,13 @@ mod tests {
     /// A client, and its connection as the proxy has it.
     async fn connection(dead_after: Duration) -> (TcpStream, Socket) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        (client, Socket::new(listener.accept().await.unwrap().0, dead_after, None))
+        let client = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        (
+            client,
+            Socket::new(listener.accept().await.unwrap().0, dead_after, None),
+        )
     }
 
     #[tokio::test]
@@ -162,7 +172,10 @@ mod tests {
             carry((socket, probes.0), (other, probes.1)).await;
             let mut read = Vec::new();
             let error = client.read_to_end(&mut read).await.unwrap_err();
-            assert_eq!((&*read, error.kind()), (&b"data"[..], ErrorKind::ConnectionReset));
+            assert_eq!(
+                (&*read, error.kind()),
+                (&b"data"[..], ErrorKind::ConnectionReset)
+            );
         }
     }
 
@@ -176,7 +189,13 @@ mod tests {
             assert_eq!(instance.read(&mut [0]).await.unwrap(), 0);
             instance.write_all(b"x").await.unwrap();
         };
-        tokio::join!(carry((join(from_client, to_client), probe.clone()), (socket, probe)), answer);
+        tokio::join!(
+            carry(
+                (join(from_client, to_client), probe.clone()),
+                (socket, probe)
+            ),
+            answer
+        );
         assert_eq!(client.read_u8().await.unwrap(), b'x');
     }
 }

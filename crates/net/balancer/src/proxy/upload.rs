@@ -102,24 +102,36 @@ impl RequestBody {
             exchange: OnceCell::new(),
             trailer_filter: OnceCell::new(),
         };
-        RequestBody { upload: Some(Rc::new(upload)), ..RequestBody::default() }
+        RequestBody {
+            upload: Some(Rc::new(upload)),
+            ..RequestBody::default()
+        }
     }
 
     /// Makes it fail, instead of passing on a part that exceeds this length.
     pub fn limit(&self, bytes_max: u64) {
-        self.upload.iter().for_each(|upload| upload.allowed_bytes.set(Some(bytes_max)));
+        self.upload
+            .iter()
+            .for_each(|upload| upload.allowed_bytes.set(Some(bytes_max)));
     }
 
     /// Only the first filter counts. It is not made for a request that cannot have trailers.
     pub fn filter_trailers(&self, make: impl FnOnce() -> TrailerFilter) {
         let Some(upload) = &self.upload else { return };
-        if upload.rest.borrow().as_ref().is_some_and(Source::may_have_trailers) {
+        if upload
+            .rest
+            .borrow()
+            .as_ref()
+            .is_some_and(Source::may_have_trailers)
+        {
             upload.trailer_filter.get_or_init(make);
         }
     }
 
     pub fn is_too_long(&self) -> bool {
-        self.upload.as_ref().is_some_and(|upload| upload.allowed_bytes.get().is_none())
+        self.upload
+            .as_ref()
+            .is_some_and(|upload| upload.allowed_bytes.get().is_none())
     }
 
     /// Tells an exchange about each part that comes.
@@ -134,7 +146,9 @@ impl RequestBody {
     /// # Errors
     /// If the client does not send it correctly.
     pub async fn gather(&self) -> Result<(), BoxError> {
-        let Some(upload) = &self.upload else { return Ok(()) };
+        let Some(upload) = &self.upload else {
+            return Ok(());
+        };
         let all = async {
             while upload.kept.borrow().len() < GATHER_BYTES_MAX
                 && let Some(data) = poll_fn(|context| upload.poll_data(context)).await?
@@ -148,7 +162,9 @@ impl RequestBody {
 
     /// False if a part has been sent that was not kept.
     pub fn can_restart(&self) -> bool {
-        self.upload.as_ref().is_none_or(|upload| upload.is_whole.get())
+        self.upload
+            .as_ref()
+            .is_none_or(|upload| upload.is_whole.get())
     }
 
     /// Begins another attempt. All other copies fail from now on.
@@ -162,17 +178,23 @@ impl RequestBody {
 
     /// There will be no other attempt.
     pub fn stop_keeping(&self) {
-        self.upload.iter().for_each(|upload| upload.kept_bytes_max.set(0));
+        self.upload
+            .iter()
+            .for_each(|upload| upload.kept_bytes_max.set(0));
     }
 
     /// False while the client has sent nothing of a body.
     pub fn has_begun(&self) -> bool {
-        self.upload.as_ref().is_none_or(|upload| upload.has_begun.get())
+        self.upload
+            .as_ref()
+            .is_none_or(|upload| upload.has_begun.get())
     }
 
     /// True if the client has sent all of it.
     pub fn is_complete(&self) -> bool {
-        self.upload.as_ref().is_none_or(|upload| upload.completed_at.get().is_some())
+        self.upload
+            .as_ref()
+            .is_none_or(|upload| upload.completed_at.get().is_some())
     }
 
     /// Zero while the client is still sending, and None without a body.
@@ -183,12 +205,16 @@ impl RequestBody {
 
     /// True if the instance waits for the client.
     pub fn waits_for_client(&self) -> bool {
-        self.upload.as_ref().is_some_and(|upload| upload.waits_for_client.get())
+        self.upload
+            .as_ref()
+            .is_some_and(|upload| upload.waits_for_client.get())
     }
 
     /// Waits until nothing was sent for this time.
     pub async fn silence(&self, time: Duration) {
-        let Some(upload) = &self.upload else { return sleep(time).await };
+        let Some(upload) = &self.upload else {
+            return sleep(time).await;
+        };
         while let Some(left) = time.checked_sub(upload.last_at.get().elapsed()) {
             sleep(left).await;
         }
@@ -198,14 +224,21 @@ impl RequestBody {
 impl Deadline {
     /// None if the time is zero.
     pub fn new(time: Duration, body: &RequestBody) -> Option<Deadline> {
-        (!time.is_zero()).then(|| Deadline { time, began: Instant::now(), body: body.clone() })
+        (!time.is_zero()).then(|| Deadline {
+            time,
+            began: Instant::now(),
+            body: body.clone(),
+        })
     }
 
     pub async fn reached(&self) {
         // Before there is a connection, nobody reads the body, which may well be complete.
         let start_of = |upload: &Rc<Upload>| {
             let is_unread = !upload.has_begun.get() && !upload.waits_for_client.get();
-            upload.completed_at.get().or(is_unread.then_some(self.began))
+            upload
+                .completed_at
+                .get()
+                .or(is_unread.then_some(self.began))
         };
         loop {
             let start = self.body.upload.as_ref().map_or(Some(self.began), start_of);
@@ -222,7 +255,9 @@ impl Upload {
     fn poll_data(&self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BoxError>> {
         let allowed_bytes = self.allowed_bytes.get().ok_or(TOO_LONG)?;
         let mut rest = self.rest.borrow_mut();
-        let Some(source) = rest.as_mut() else { return Poll::Ready(Ok(None)) };
+        let Some(source) = rest.as_mut() else {
+            return Poll::Ready(Ok(None));
+        };
         let frame = source.poll_frame(context);
         self.waits_for_client.set(frame.is_pending());
         let data = match ready!(frame).transpose()?.map(Frame::into_data) {
@@ -232,7 +267,8 @@ impl Upload {
                 if let Some(filter) = self.trailer_filter.get() {
                     filter(&mut trailers);
                 }
-                self.trailers.replace(Some(trailers).filter(|trailers| !trailers.is_empty()));
+                self.trailers
+                    .replace(Some(trailers).filter(|trailers| !trailers.is_empty()));
                 None
             }
             None => None,
@@ -241,7 +277,8 @@ impl Upload {
         if let Some(exchange) = self.exchange.get().and_then(Weak::upgrade) {
             exchange.note_received(bytes);
         }
-        self.allowed_bytes.set(allowed_bytes.checked_sub(bytes as u64));
+        self.allowed_bytes
+            .set(allowed_bytes.checked_sub(bytes as u64));
         self.allowed_bytes.get().ok_or(TOO_LONG)?;
         self.has_begun.set(true);
         self.last_at.set(Instant::now());
@@ -254,7 +291,10 @@ impl Upload {
     }
 
     fn bytes_to_come(&self) -> Option<u64> {
-        self.rest.borrow().as_ref().map_or(Some(0), Source::bytes_left)
+        self.rest
+            .borrow()
+            .as_ref()
+            .map_or(Some(0), Source::bytes_left)
     }
 }
 
@@ -300,7 +340,9 @@ impl Source {
         let all = async {
             loop {
                 let next = poll_fn(|context| self.poll_frame(context));
-                let Ok(Some(Ok(_))) = timeout(DISCARD_SILENCE_MAX, next).await else { return };
+                let Ok(Some(Ok(_))) = timeout(DISCARD_SILENCE_MAX, next).await else {
+                    return;
+                };
             }
         };
         // After that, the connection or the stream ends.
@@ -317,9 +359,13 @@ impl Body for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
-        let Some(upload) = &this.upload else { return Poll::Ready(None) };
+        let Some(upload) = &this.upload else {
+            return Poll::Ready(None);
+        };
         if upload.attempt.get() != this.attempt {
-            return Poll::Ready(Some(Err("another attempt has taken the request over".into())));
+            return Poll::Ready(Some(Err(
+                "another attempt has taken the request over".into()
+            )));
         }
         let mut kept = upload.kept.borrow_mut();
         if let Some(rest @ [_, ..]) = kept.get(this.given_bytes..) {
@@ -350,10 +396,15 @@ impl Body for RequestBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let Some(upload) = &self.upload else { return SizeHint::with_exact(0) };
+        let Some(upload) = &self.upload else {
+            return SizeHint::with_exact(0);
+        };
         let has_trailers = !self.has_given_trailers && upload.trailers.borrow().is_some();
         let kept_bytes = upload.kept.borrow().len().saturating_sub(self.given_bytes) as u64;
-        let length = upload.bytes_to_come().filter(|_| !has_trailers).map(|rest| rest + kept_bytes);
+        let length = upload
+            .bytes_to_come()
+            .filter(|_| !has_trailers)
+            .map(|rest| rest + kept_bytes);
         length.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }

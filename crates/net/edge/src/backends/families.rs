@@ -83,7 +83,11 @@ enum BackendError {
 
 impl Families {
     pub fn new(config: Arc<Config>) -> Families {
-        Families { config, known: HashMap::new(), instance_tls: HashMap::new() }
+        Families {
+            config,
+            known: HashMap::new(),
+            instance_tls: HashMap::new(),
+        }
     }
 
     pub fn config(&self) -> &Config {
@@ -101,25 +105,45 @@ impl Families {
 
     /// A backend without instances.
     pub fn backend(&mut self, key: &BackendKey, is_tcp: bool) -> Option<Arc<Backend>> {
-        let way = Way { is_tcp, ..Way::of(key, &self.config.balancer) };
+        let way = Way {
+            is_tcp,
+            ..Way::of(key, &self.config.balancer)
+        };
         let mut backend = logged(&key.service, self.member(&way, &key.service))?;
         backend.sends_address_as_host = key.host == HostHeader::Instance;
         Some(Arc::new(backend))
     }
 
     pub fn server(&mut self, address: &str, has_tls: bool, verifies: bool) -> Option<Arc<Backend>> {
-        let security = if has_tls { Security::Tls { verifies } } else { Security::Plain };
-        let way = Way { security, is_external: true, ..Way::default() };
+        let security = if has_tls {
+            Security::Tls { verifies }
+        } else {
+            Security::Plain
+        };
+        let way = Way {
+            security,
+            is_external: true,
+            ..Way::default()
+        };
         let backend = logged(address, self.member(&way, address))?;
         let (id, address) = (address.to_owned(), address.to_owned());
-        let server = Instance { id, address, weight: 1, ..Instance::default() };
+        let server = Instance {
+            id,
+            address,
+            weight: 1,
+            ..Instance::default()
+        };
         backend.replace(backend.selection().update(vec![server], now()));
         Some(Arc::new(backend))
     }
 
     /// None without `service = "*"`. The receiver gets each service that a request names.
     pub fn by_host(&self) -> Option<(Arc<Backend>, mpsc::Receiver<Instances>)> {
-        let Config { balancer, own_place, .. } = &*self.config;
+        let Config {
+            balancer,
+            own_place,
+            ..
+        } = &*self.config;
         let create = || {
             let way = Way::of(&BackendKey::of(BY_HOST), balancer);
             let trust = tls_of(&self.config, &way)?;
@@ -129,7 +153,9 @@ impl Families {
             backend.lifetimes = self.lifetimes(&way);
             Ok((Arc::new(backend), named))
         };
-        (balancer.service == BY_HOST).then(|| logged(BY_HOST, create())).flatten()
+        (balancer.service == BY_HOST)
+            .then(|| logged(BY_HOST, create()))
+            .flatten()
     }
 
     fn member(&mut self, way: &Way, service: &str) -> Result<Backend, BackendError> {
@@ -167,9 +193,11 @@ impl Families {
         let server_name = server_name.flatten();
         // Only now and then, since each service of the mesh has a family.
         if self.known.len().is_power_of_two() {
-            self.known.retain(|_, (family, _)| family.strong_count() > 0);
+            self.known
+                .retain(|_, (family, _)| family.strong_count() > 0);
         }
-        self.known.insert(way.clone(), (Arc::downgrade(&family), server_name.clone()));
+        self.known
+            .insert(way.clone(), (Arc::downgrade(&family), server_name.clone()));
         Ok((family, server_name))
     }
 
@@ -180,7 +208,10 @@ impl Families {
             _ => return tls_of(&self.config, way),
         };
         if let Some(config) = self.instance_tls.get(&verifies) {
-            return Ok(Some(InstanceTrust { config: config.clone(), server_name: None }));
+            return Ok(Some(InstanceTrust {
+                config: config.clone(),
+                server_name: None,
+            }));
         }
         let trust = tls_of(&self.config, way)?;
         if let Some(trust) = &trust {
@@ -200,10 +231,12 @@ impl Way {
         let service = key.service.clone();
         Way {
             security: match (key.is_mesh, has_tls) {
-                (true, _) => Security::Mesh { service: service.clone() },
-                (false, true) => {
-                    Security::Tls { verifies: !key.skips_verify && !balancer.instance_skip_verify }
-                }
+                (true, _) => Security::Mesh {
+                    service: service.clone(),
+                },
+                (false, true) => Security::Tls {
+                    verifies: !key.skips_verify && !balancer.instance_skip_verify,
+                },
                 (false, false) => Security::Plain,
             },
             server_name: tagged_name(key)
@@ -211,9 +244,11 @@ impl Way {
             is_http2: key.protocol == InstanceProtocol::H2c,
             proxy_protocol: key.proxy_protocol,
             selected: match &key.subset {
-                Subset::Selected { tags, filter } if service != BY_HOST => {
-                    Some(Selected { service, tags: tags.clone(), filter: filter.clone() })
-                }
+                Subset::Selected { tags, filter } if service != BY_HOST => Some(Selected {
+                    service,
+                    tags: tags.clone(),
+                    filter: filter.clone(),
+                }),
                 _ => None,
             },
             ..Way::default()
@@ -227,11 +262,29 @@ impl Way {
                 ..Default::default()
             };
         }
-        let Selected { service, tags, filter } = self.selected.clone().unwrap_or_default();
-        let protocol = if self.is_tcp { Protocol::Tcp } else { Protocol::Http };
-        let name = self.server_name.as_ref().unwrap_or(&balancer.instance_server_name);
+        let Selected {
+            service,
+            tags,
+            filter,
+        } = self.selected.clone().unwrap_or_default();
+        let protocol = if self.is_tcp {
+            Protocol::Tcp
+        } else {
+            Protocol::Http
+        };
+        let name = self
+            .server_name
+            .as_ref()
+            .unwrap_or(&balancer.instance_server_name);
         let instance_server_name = name.clone();
-        LoadBalancer { service, tags, filter, protocol, instance_server_name, ..balancer.clone() }
+        LoadBalancer {
+            service,
+            tags,
+            filter,
+            protocol,
+            instance_server_name,
+            ..balancer.clone()
+        }
     }
 }
 
@@ -251,7 +304,10 @@ fn tls_of(config: &Config, way: &Way) -> Result<Option<InstanceTrust>, BackendEr
         Security::Mesh { ref service } => {
             let mesh = config.mesh.as_ref().ok_or(BackendError::NoIdentity)?;
             let (config, server_name) = mesh(service, &config.balancer.datacenter)?;
-            return Ok(Some(InstanceTrust { config, server_name: Some(server_name) }));
+            return Ok(Some(InstanceTrust {
+                config,
+                server_name: Some(server_name),
+            }));
         }
         Security::Tls { verifies } if way.is_external => {
             Credentials::load(&TlsFiles::default())?.client_config(verifies)
@@ -264,7 +320,10 @@ fn tls_of(config: &Config, way: &Way) -> Result<Option<InstanceTrust>, BackendEr
     }
     match unread {
         Some(error) => Err(error.into()),
-        None => Ok(Some(InstanceTrust { config: Arc::new(tls), server_name: None })),
+        None => Ok(Some(InstanceTrust {
+            config: Arc::new(tls),
+            server_name: None,
+        })),
     }
 }
 

@@ -30,12 +30,14 @@ enum Receiver {
 impl Feed {
     pub(crate) fn new(demand: Demand, state: Weak<Mutex<State>>) -> Feed {
         match demand {
-            Demand::Backends { source, needed } => {
-                Feed { source, receiver: Receiver::Backends { needed, state } }
-            }
-            Demand::Host { source, instances } => {
-                Feed { source, receiver: Receiver::Host(instances) }
-            }
+            Demand::Backends { source, needed } => Feed {
+                source,
+                receiver: Receiver::Backends { needed, state },
+            },
+            Demand::Host { source, instances } => Feed {
+                source,
+                receiver: Receiver::Host(instances),
+            },
         }
     }
 
@@ -64,9 +66,10 @@ impl Feed {
     /// `left` has the nodes that have left the cluster. False if no backend needs more rows.
     pub fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
         match &self.receiver {
-            Receiver::Backends { .. } => {
-                self.set(Rows::new(rows.into_iter().map(SharedRow::new).collect(), left))
-            }
+            Receiver::Backends { .. } => self.set(Rows::new(
+                rows.into_iter().map(SharedRow::new).collect(),
+                left,
+            )),
             Receiver::Host(instances) => instances.set_rows(&rows, left),
         }
     }
@@ -80,14 +83,20 @@ impl Feed {
     }
 
     fn set(&self, rows: Rows) -> bool {
-        self.update(|backends| backends.set_followed(&self.source, rows)).is_some()
+        self.update(|backends| backends.set_followed(&self.source, rows))
+            .is_some()
     }
 
     /// None if no backend needs this feed any more. A newer one may have the same source.
     fn update<T>(&self, update: impl FnOnce(&mut Backends) -> T) -> Option<T> {
-        let Receiver::Backends { needed, state } = &self.receiver else { return None };
+        let Receiver::Backends { needed, state } = &self.receiver else {
+            return None;
+        };
         let state = state.upgrade()?;
         let mut state = lock(&state);
-        needed.has_changed().is_ok().then(|| state.update_backends(update))
+        needed
+            .has_changed()
+            .is_ok()
+            .then(|| state.update_backends(update))
     }
 }

@@ -74,7 +74,10 @@ impl Backends {
         let mut backends = Backends {
             families: Families::new(config),
             slots: SortedMap::new(),
-            by_host: Arc::new(Slot { key: BackendKey::of(BY_HOST), backend: None.into() }),
+            by_host: Arc::new(Slot {
+                key: BackendKey::of(BY_HOST),
+                backend: None.into(),
+            }),
             named_by_host: None,
             declared: SortedMap::new(),
             followed: SortedMap::new(),
@@ -97,7 +100,9 @@ impl Backends {
         }
         for ((key, is_tcp), slot) in &self.slots {
             let backend = self.families.backend(key, *is_tcp);
-            let known = slot.selection().filter(|known| known.is_known && !has_moved);
+            let known = slot
+                .selection()
+                .filter(|known| known.is_known && !has_moved);
             if let Some((backend, known)) = backend.as_ref().zip(known) {
                 backend.replace(backend.selection().take_over(&known, now()));
             }
@@ -111,9 +116,15 @@ impl Backends {
     pub fn slot(&mut self, key: &BackendKey, is_tcp: bool) -> Arc<Slot> {
         let new = || {
             self.stale.entry(key.service.clone()).or_default();
-            Arc::new(Slot { key: key.clone(), backend: self.families.backend(key, is_tcp).into() })
+            Arc::new(Slot {
+                key: key.clone(),
+                backend: self.families.backend(key, is_tcp).into(),
+            })
         };
-        self.slots.entry((key.clone(), is_tcp)).or_insert_with(new).clone()
+        self.slots
+            .entry((key.clone(), is_tcp))
+            .or_insert_with(new)
+            .clone()
     }
 
     pub fn by_host(&self) -> Arc<Slot> {
@@ -123,21 +134,34 @@ impl Backends {
     /// A backend for one server that is not in the catalog. `address` has a host and a port.
     pub fn server(&mut self, address: &str, has_tls: bool, verifies: bool) -> Arc<Slot> {
         let backend = self.families.server(address, has_tls, verifies).into();
-        Arc::new(Slot { key: BackendKey::of(address), backend })
+        Arc::new(Slot {
+            key: BackendKey::of(address),
+            backend,
+        })
     }
 
     pub fn remove(&mut self, key: &BackendKey) {
         let removed = [false, true].map(|is_tcp| self.slots.remove(&(key.clone(), is_tcp)));
-        self.stale.entry(key.service.clone()).or_default().extend(removed.into_iter().flatten());
+        self.stale
+            .entry(key.service.clone())
+            .or_default()
+            .extend(removed.into_iter().flatten());
     }
 
     pub fn find(&self, key: &BackendKey) -> Option<Arc<Backend>> {
         let of_kind = |is_tcp| self.slots.get(&(key.clone(), is_tcp));
-        of_kind(false).or_else(|| of_kind(true))?.backend.load_full()
+        of_kind(false)
+            .or_else(|| of_kind(true))?
+            .backend
+            .load_full()
     }
 
     pub fn slots(&self) -> Vec<Arc<Slot>> {
-        self.slots.values().chain([&self.by_host]).cloned().collect()
+        self.slots
+            .values()
+            .chain([&self.by_host])
+            .cloned()
+            .collect()
     }
 
     pub fn declaring_services(&self) -> Vec<String> {
@@ -146,7 +170,10 @@ impl Backends {
 
     /// The instances of all services that the table leaves out.
     pub fn left_out_rows<'a>(&'a self, table: &'a Table) -> Vec<LeftOutRow<'a>> {
-        self.declared.iter().flat_map(|(service, rows)| rows.left_out(service, table)).collect()
+        self.declared
+            .iter()
+            .flat_map(|(service, rows)| rows.left_out(service, table))
+            .collect()
     }
 
     pub fn left_out_instances(&self, table: &Table) -> LeftOutInstances {
@@ -177,7 +204,9 @@ impl Backends {
     /// them because their agents are away.
     pub fn away_time(&self, service: &str, rows: &Rows) -> Option<Duration> {
         let now = now();
-        let slots = self.slots_of(service).filter(|slot| rows.is_empty() && slot.is_declared());
+        let slots = self
+            .slots_of(service)
+            .filter(|slot| rows.is_empty() && slot.is_declared());
         let ends =
             slots.filter_map(|slot| slot.selection()?.follow(&[], &rows.left, now).away_until());
         ends.max().map(|until| until.saturating_sub(now))
@@ -187,7 +216,9 @@ impl Backends {
         let slots = self.slots_of(&source.service);
         let slots = slots.filter(|slot| self.source_of(slot).as_ref() == Some(source));
         let selections = slots.filter_map(|slot| slot.selection());
-        selections.flat_map(|selection| selection.missing_nodes(rows)).collect_set()
+        selections
+            .flat_map(|selection| selection.missing_nodes(rows))
+            .collect_set()
     }
 
     /// Gives the backends that have changed their instances, and starts or ends their feeds.
@@ -203,7 +234,11 @@ impl Backends {
             if let Some(followed) = self.followed.get(&source)
                 && followed.needed.is_closed()
             {
-                return Demand::Backends { source, needed: followed.needed.subscribe() }.into();
+                return Demand::Backends {
+                    source,
+                    needed: followed.needed.subscribe(),
+                }
+                .into();
             }
         }
         if let Some(named) = &mut self.named_by_host
@@ -223,8 +258,12 @@ impl Backends {
     }
 
     fn slots_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Arc<Slot>> {
-        let from_first = self.slots.iter_from(Bound::Included(&(BackendKey::of(service), false)));
-        from_first.map(|(_, slot)| slot).take_while(move |slot| slot.key.service == service)
+        let from_first = self
+            .slots
+            .iter_from(Bound::Included(&(BackendKey::of(service), false)));
+        from_first
+            .map(|(_, slot)| slot)
+            .take_while(move |slot| slot.key.service == service)
     }
 
     fn source_of(&self, slot: &Slot) -> Option<Source> {
@@ -232,12 +271,22 @@ impl Backends {
     }
 
     fn follow_sources(&mut self, service: &str) {
-        let needed = self.slots_of(service).filter_map(|slot| self.source_of(slot));
+        let needed = self
+            .slots_of(service)
+            .filter_map(|slot| self.source_of(slot));
         let needed: SortedSet<Source> = needed.collect();
-        let first = Source { service: service.to_owned(), ..Source::default() };
-        let known = self.followed.iter_from(Bound::Included(&first)).map(|(source, _)| source);
-        let known: SortedSet<Source> =
-            known.take_while(|of| of.service == service).cloned().collect();
+        let first = Source {
+            service: service.to_owned(),
+            ..Source::default()
+        };
+        let known = self
+            .followed
+            .iter_from(Bound::Included(&first))
+            .map(|(source, _)| source);
+        let known: SortedSet<Source> = known
+            .take_while(|of| of.service == service)
+            .cloned()
+            .collect();
         for source in known.iter().filter(|source| !needed.contains(*source)) {
             self.followed.remove(source);
         }
@@ -252,23 +301,34 @@ impl Backends {
         let mut known = HashMap::<_, BTreeMap<String, Target>>::new();
         let way = |slot: &Slot, backend: &Backend| (Arc::as_ptr(backend.family()), slot.key.port);
         for slot in lost.iter().chain(self.slots_of(service)) {
-            let Some(backend) = slot.backend.load_full() else { continue };
+            let Some(backend) = slot.backend.load_full() else {
+                continue;
+            };
             let selection = backend.selection();
             let targets = selection.all_targets();
             let targets = targets.map(|target| (target.instance.id.clone(), target.clone()));
-            known.entry(way(slot, &backend)).or_default().extend(targets);
+            known
+                .entry(way(slot, &backend))
+                .or_default()
+                .extend(targets);
         }
         let declared = self.declared.get(service);
-        let declarations =
-            declared.map(|rows| rows.declarations(service, table)).unwrap_or_default();
+        let declarations = declared
+            .map(|rows| rows.declarations(service, table))
+            .unwrap_or_default();
         let by_backend = declared.map(|rows| rows.by_backend((service, table), &declarations));
         let by_backend = by_backend.unwrap_or_default();
         for slot in self.slots_of(service) {
             let rows = match self.source_of(slot) {
-                Some(source) => self.followed.get(&source).and_then(|feed| feed.rows.as_ref()),
+                Some(source) => self
+                    .followed
+                    .get(&source)
+                    .and_then(|feed| feed.rows.as_ref()),
                 None => declared,
             };
-            let Some((backend, rows)) = slot.backend.load_full().zip(rows) else { continue };
+            let Some((backend, rows)) = slot.backend.load_full().zip(rows) else {
+                continue;
+            };
             let instances = by_backend.get(&slot.key).map_or(&[][..], Vec::as_slice);
             let among = declared.filter(|_| slot.is_declared());
             let declaring = among.map(|among| Declaring { instances, among });
@@ -294,8 +354,10 @@ impl Slot {
     /// If there is none.
     pub fn backend(&self) -> Result<Arc<Backend>, Refusal> {
         self.backend.load_full().ok_or_else(|| {
-            let text =
-                format!("{} cannot be called: see the load balancer's log", self.key.service);
+            let text = format!(
+                "{} cannot be called: see the load balancer's log",
+                self.key.service
+            );
             Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text)
         })
     }
@@ -305,7 +367,10 @@ impl Slot {
     }
 
     pub fn selection(&self) -> Option<Arc<Selection>> {
-        self.backend.load().as_ref().map(|backend| backend.selection())
+        self.backend
+            .load()
+            .as_ref()
+            .map(|backend| backend.selection())
     }
 
     fn is_declared(&self) -> bool {

@@ -47,9 +47,16 @@ pub(crate) struct LeftOutRow<'a> {
 
 impl SharedRow {
     pub fn new(mut row: CheckServiceNode) -> SharedRow {
-        let CheckServiceNode { node, service, checks } = &mut row;
+        let CheckServiceNode {
+            node,
+            service,
+            checks,
+        } = &mut row;
         let tags = service.tags.take().unwrap_or_default().into_boxed_slice();
-        let threshold = service.meta.take().and_then(|mut meta| meta.remove_entry(PANIC_THRESHOLD));
+        let threshold = service
+            .meta
+            .take()
+            .and_then(|mut meta| meta.remove_entry(PANIC_THRESHOLD));
         service.meta = threshold.map(|entry| [entry].into_iter().collect_map());
         let destination = std::mem::take(&mut service.proxy).destination_service_id;
         service.proxy.destination_service_id = destination;
@@ -59,7 +66,11 @@ impl SharedRow {
         for check in checks {
             (check.service_tags, check.notes, check.definition) = Default::default();
             // It only matters whether a check has run, and whether it has ever changed.
-            check.output = if check.output.is_empty() { String::new() } else { "…".to_owned() };
+            check.output = if check.output.is_empty() {
+                String::new()
+            } else {
+                "…".to_owned()
+            };
             check.modify_index = check.modify_index.min(check.create_index.saturating_add(1));
         }
         SharedRow(Arc::new(TaggedRow { row, tags }))
@@ -74,11 +85,18 @@ impl SharedRow {
 impl Rows {
     pub fn new(mut rows: Vec<SharedRow>, left: &BTreeSet<String>) -> Rows {
         rows.shrink_to_fit();
-        Rows { rows, left: left.clone(), is_hidden: false }
+        Rows {
+            rows,
+            left: left.clone(),
+            is_hidden: false,
+        }
     }
 
     pub fn hidden() -> Rows {
-        Rows { is_hidden: true, ..Rows::default() }
+        Rows {
+            is_hidden: true,
+            ..Rows::default()
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -88,15 +106,25 @@ impl Rows {
     pub fn registrations(&self) -> Vec<Registration<'_>> {
         let all = self.rows.iter().map(|shared| &*shared.0);
         all.map(|TaggedRow { row, tags }| {
-            let is_healthy = row.checks.iter().all(|check| check.status != STATUS_CRITICAL);
-            Registration { tags, index: row.service.modify_index, is_healthy }
+            let is_healthy = row
+                .checks
+                .iter()
+                .all(|check| check.status != STATUS_CRITICAL);
+            Registration {
+                tags,
+                index: row.service.modify_index,
+                is_healthy,
+            }
         })
         .collect()
     }
 
     /// The backends that the tags of each row declare.
     pub fn declarations<'a>(&self, service: &str, table: &'a Table) -> Vec<&'a [BackendKey]> {
-        self.rows.iter().map(|shared| table.declared_backends(service, &shared.0.tags)).collect()
+        self.rows
+            .iter()
+            .map(|shared| table.declared_backends(service, &shared.0.tags))
+            .collect()
     }
 
     pub fn left_out<'a>(&'a self, service: &str, table: &'a Table) -> Vec<LeftOutRow<'a>> {
@@ -107,7 +135,10 @@ impl Rows {
         }
         for shared in &self.rows {
             if let Some(warnings) = by_tags.get(&*shared.0.tags).copied() {
-                left_out.push(LeftOutRow { row: shared.row(), warnings });
+                left_out.push(LeftOutRow {
+                    row: shared.row(),
+                    warnings,
+                });
             }
         }
         left_out
@@ -129,7 +160,10 @@ impl Rows {
                 of_healthy.extend(keys.iter());
             }
         }
-        let has_threshold = self.rows.iter().any(|shared| shared.row().service.meta.is_some());
+        let has_threshold = self
+            .rows
+            .iter()
+            .any(|shared| shared.row().service.meta.is_some());
         // In the mesh, the threshold may be in the rows of the proxies.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut all = HashMap::<_, Vec<_>>::new();
@@ -152,25 +186,33 @@ impl Rows {
         key: &BackendKey,
         declaring: Option<Declaring<'_>>,
     ) -> Selection {
-        let (instances, declared) = declaring.map(|found| (found.instances, found.among)).unzip();
+        let (instances, declared) = declaring
+            .map(|found| (found.instances, found.among))
+            .unzip();
         let all = self.rows.iter().map(SharedRow::row);
         let rows: Vec<&CheckServiceNode> = match instances {
             None => all.collect(),
             Some(instances) if key.is_mesh => {
-                let ids = instances.iter().map(|row| (&*row.node.node, &*row.service.id));
+                let ids = instances
+                    .iter()
+                    .map(|row| (&*row.node.node, &*row.service.id));
                 let mut ids: Vec<(&str, &str)> = ids.collect();
                 ids.order();
                 all.filter(|row| serves(row, &ids)).collect()
             }
             Some(instances) => instances.to_vec(),
         };
-        let left = self.left.iter().chain(declared.iter().flat_map(|declared| &declared.left));
+        let left = self
+            .left
+            .iter()
+            .chain(declared.iter().flat_map(|declared| &declared.left));
         let left = left.cloned().collect_set();
         let mut selection = match key.port.filter(|_| !key.is_mesh) {
             None => earlier.follow_borrowed(&rows, &left, now()),
             Some(port) => {
                 let mut rows = Vec::from_iter(rows.into_iter().cloned());
-                rows.iter_mut().for_each(|row| row.service.port = port.into());
+                rows.iter_mut()
+                    .for_each(|row| row.service.port = port.into());
                 earlier.follow(&rows, &left, now())
             }
         };
@@ -217,7 +259,15 @@ mod tests {
         assert_eq!(full, bare);
         let guarded =
             shared(serde_json::json!({ "Service": { "Meta": { PANIC_THRESHOLD: "50" } } }));
-        assert!(guarded.row().service.meta.as_ref().unwrap().contains_key(PANIC_THRESHOLD));
+        assert!(
+            guarded
+                .row()
+                .service
+                .meta
+                .as_ref()
+                .unwrap()
+                .contains_key(PANIC_THRESHOLD)
+        );
     }
 
     #[test]
@@ -237,10 +287,18 @@ mod tests {
             row("c", "native", None),
         ];
         let instances = [&row("a", "web-1", None), &row("c", "native", None)];
-        let declaring = Declaring { instances: &instances, among: &Rows::default() };
-        let key = BackendKey { is_mesh: true, ..BackendKey::of("web") };
-        let members =
-            Rows::new(members.into_iter().map(SharedRow::new).collect(), &BTreeSet::new());
+        let declaring = Declaring {
+            instances: &instances,
+            among: &Rows::default(),
+        };
+        let key = BackendKey {
+            is_mesh: true,
+            ..BackendKey::of("web")
+        };
+        let members = Rows::new(
+            members.into_iter().map(SharedRow::new).collect(),
+            &BTreeSet::new(),
+        );
         let selection = members.follow(&Selection::default(), &key, Some(declaring));
         let ids = Vec::from_iter(selection.targets().map(|target| &target.instance.id));
         assert_eq!(ids, ["a/own", "a/unnamed", "c/native"]);

@@ -38,19 +38,34 @@ impl Source {
             Subset::Selected { tags, filter } => (tags.clone(), filter.clone()),
         };
         let (service, datacenter) = (key.service.clone(), datacenter.to_owned());
-        Some(Source { service, datacenter, tags, filter, is_mesh: key.is_mesh })
+        Some(Source {
+            service,
+            datacenter,
+            tags,
+            filter,
+            is_mesh: key.is_mesh,
+        })
     }
 }
 
 /// A source that has no feed yet.
 pub(crate) enum Demand {
-    Backends { source: Source, needed: watch::Receiver<()> },
-    Host { source: Source, instances: Instances },
+    Backends {
+        source: Source,
+        needed: watch::Receiver<()>,
+    },
+    Host {
+        source: Source,
+        instances: Instances,
+    },
 }
 
 impl Demand {
     /// For a service that the host of a request has named.
     pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> Demand {
-        Demand::Host { source: Source::of_service(instances.service(), balancer), instances }
+        Demand::Host {
+            source: Source::of_service(instances.service(), balancer),
+            instances,
+        }
     }
 }

@@ -44,7 +44,9 @@ pub(crate) fn of(
     let datacenter = &balancer.datacenter;
     let mut reports = SortedMap::<String, Report>::new();
     for slot in slots {
-        let Some(backend) = slot.backend.load_full() else { continue };
+        let Some(backend) = slot.backend.load_full() else {
+            continue;
+        };
         let (key, family) = (&slot.key, backend.family());
         let services = match key.service == BY_HOST {
             true => family.named_services(listen),
@@ -54,7 +56,10 @@ pub(crate) fn of(
                 ..BalancedService::default()
             }],
         };
-        for BalancedService { service, instances, .. } in services {
+        for BalancedService {
+            service, instances, ..
+        } in services
+        {
             let report = reports.entry(service).or_default();
             report.filters.insert(match &key.subset {
                 _ if key.service == BY_HOST => balancer.filter.clone(),
@@ -69,14 +74,30 @@ pub(crate) fn of(
     for (service, instance) in left_out {
         let report = reports.entry(service).or_default();
         // The routes of the settings ignore tags, so they may still use the instance.
-        if !report.positions.contains_key(&(instance.node.clone(), instance.id.clone())) {
+        if !report
+            .positions
+            .contains_key(&(instance.node.clone(), instance.id.clone()))
+        {
             report.instances.push(instance);
         }
     }
-    let describe = |(name, Report { filters, instances, .. }): (String, Report)| BalancedService {
+    let describe = |(
+        name,
+        Report {
+            filters, instances, ..
+        },
+    ): (String, Report)| BalancedService {
         listen: listen.to_string(),
-        service: if datacenter.is_empty() { name } else { format!("{name}.{datacenter}") },
-        filter: filters.first().filter(|_| filters.len() == 1).cloned().unwrap_or_default(),
+        service: if datacenter.is_empty() {
+            name
+        } else {
+            format!("{name}.{datacenter}")
+        },
+        filter: filters
+            .first()
+            .filter(|_| filters.len() == 1)
+            .cloned()
+            .unwrap_or_default(),
         instances,
     };
     reports.into_iter().map(describe).collect()

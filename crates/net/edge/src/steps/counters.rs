@@ -47,17 +47,26 @@ impl Counters {
             listeners: route.listeners.clone(),
             transport: route.transport,
             is_rate,
-            ordinal: route.steps.iter().take(position).filter(is_same_kind).count(),
+            ordinal: route
+                .steps
+                .iter()
+                .take(position)
+                .filter(is_same_kind)
+                .count(),
         };
         if let Some(counter) = self.by_place.get(&place).and_then(Weak::upgrade) {
             return counter;
         }
         if self.by_place.len() >= self.cleaning_size {
-            self.by_place.retain(|_, counter| counter.strong_count() > 0);
+            self.by_place
+                .retain(|_, counter| counter.strong_count() > 0);
             self.cleaning_size = 2 * self.by_place.len();
         }
         self.last_id += 1;
-        let counter = Arc::new(Counter { id: self.last_id, ..Counter::default() });
+        let counter = Arc::new(Counter {
+            id: self.last_id,
+            ..Counter::default()
+        });
         self.by_place.insert(place, Arc::downgrade(&counter));
         counter
     }

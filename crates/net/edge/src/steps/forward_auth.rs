@@ -66,7 +66,12 @@ impl ForwardAuth {
                 backends.server(&address, url.is_https(), !auth.skips_verify)
             }
         };
-        Ok(ForwardAuth { settings: auth.clone(), server, endpoint, next_warning_s: 0.into() })
+        Ok(ForwardAuth {
+            settings: auth.clone(),
+            server,
+            endpoint,
+            next_warning_s: 0.into(),
+        })
     }
 
     /// # Errors
@@ -79,8 +84,15 @@ impl ForwardAuth {
         dispatch: Dispatch<'_>,
     ) -> Result<(), Refusal> {
         let target = settle_path(head)?;
-        let server = self.server.backend().map_err(|refusal| self.unavailable(refusal.text()))?;
-        let call = dispatch.call(&server, self.question(head, &target, client), RESPONSE_BYTES_MAX);
+        let server = self
+            .server
+            .backend()
+            .map_err(|refusal| self.unavailable(refusal.text()))?;
+        let call = dispatch.call(
+            &server,
+            self.question(head, &target, client),
+            RESPONSE_BYTES_MAX,
+        );
         let response = match timeout(RESPONSE_TIME_MAX, call).await {
             Ok(Ok(response)) => response,
             Ok(Err(refusal)) => return Err(self.unavailable(refusal.text())),
@@ -90,8 +102,10 @@ impl ForwardAuth {
             return Err(Refusal::of_response(response));
         }
         remove_if(&mut head.headers, |name| self.is_copied(name));
-        for (name, value) in
-            response.headers().iter().filter(|(name, _)| self.is_copied(name.as_str()))
+        for (name, value) in response
+            .headers()
+            .iter()
+            .filter(|(name, _)| self.is_copied(name.as_str()))
         {
             HeaderChange::Append(name.clone(), value.clone()).apply(&mut head.headers);
         }
@@ -108,21 +122,41 @@ impl ForwardAuth {
                 || OF_TRACE.contains(&name)
                 || is_wanted && !is_claim && !OF_MESSAGE.contains(&name)
         };
-        let sent = head.headers.iter().filter(|(name, _)| is_sent(name.as_str()));
+        let sent = head
+            .headers
+            .iter()
+            .filter(|(name, _)| is_sent(name.as_str()));
         let mut headers =
             HeaderMap::from_iter(sent.map(|(name, value)| (name.clone(), value.clone())));
         let text = |text: &str| HeaderValue::from_bytes(text.as_bytes()).ok();
-        let Endpoint { host, authorization, .. } = &self.endpoint;
+        let Endpoint {
+            host,
+            authorization,
+            ..
+        } = &self.endpoint;
         for (name, value) in [
             (HOST, Some(host.clone())),
             // The one that chose the route, whatever an earlier proxy has passed on.
-            (HeaderName::from_static("x-forwarded-host"), head.headers.get(HOST).cloned()),
-            (HeaderName::from_static("x-forwarded-method"), text(head.method.as_str())),
+            (
+                HeaderName::from_static("x-forwarded-host"),
+                head.headers.get(HOST).cloned(),
+            ),
+            (
+                HeaderName::from_static("x-forwarded-method"),
+                text(head.method.as_str()),
+            ),
             (HeaderName::from_static("x-forwarded-uri"), text(target)),
             (X_REAL_IP, text(&client.to_string())),
-            (AUTHORIZATION, authorization.clone().filter(|_| !headers.contains_key(AUTHORIZATION))),
+            (
+                AUTHORIZATION,
+                authorization
+                    .clone()
+                    .filter(|_| !headers.contains_key(AUTHORIZATION)),
+            ),
         ] {
-            value.into_iter().for_each(|value| set(&mut headers, name.clone(), value));
+            value
+                .into_iter()
+                .for_each(|value| set(&mut headers, name.clone(), value));
         }
         let (mut question, ()) = Request::new(()).into_parts();
         (question.uri, question.headers) = (self.endpoint.target.clone(), headers);
@@ -131,7 +165,11 @@ impl ForwardAuth {
 
     /// True if the server decides on this header of the request, in any spelling.
     pub fn is_copied(&self, name: &str) -> bool {
-        let model::ForwardAuth { response_headers, response_headers_pattern, .. } = &self.settings;
+        let model::ForwardAuth {
+            response_headers,
+            response_headers_pattern,
+            ..
+        } = &self.settings;
         let is_listed = |known: &String| are_alike(name, known);
         let matches = response_headers_pattern.as_ref().is_some_and(|pattern| {
             let usual = capitalized(name);
@@ -146,13 +184,20 @@ impl ForwardAuth {
     fn unavailable(&self, reason: &str) -> Refusal {
         let now_s = now().as_secs();
         let postpone = |next_s| (now_s >= next_s).then_some(now_s + WARNING_INTERVAL_S);
-        if self.next_warning_s.fetch_update(Relaxed, Relaxed, postpone).is_ok() {
+        if self
+            .next_warning_s
+            .fetch_update(Relaxed, Relaxed, postpone)
+            .is_ok()
+        {
             tracing::warn!(
                 server = %self.settings.server, reason,
                 "an authentication server is failing, so its routes refuse all requests"
             );
         }
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the authentication server is not available")
+        Refusal::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the authentication server is not available",
+        )
     }
 }
 
@@ -195,10 +240,12 @@ fn parse(server: &AuthServer) -> Result<(Url<'_>, Endpoint), InvalidUrl> {
 
 /// A name as people write it, such as `X-User` for `x_user`.
 fn capitalized(name: &str) -> String {
-    let words = name.split(|sign: char| !sign.is_ascii_alphanumeric()).map(|word| {
-        let (first, rest) = word.split_at_checked(1).unwrap_or_default();
-        first.to_ascii_uppercase() + rest
-    });
+    let words = name
+        .split(|sign: char| !sign.is_ascii_alphanumeric())
+        .map(|word| {
+            let (first, rest) = word.split_at_checked(1).unwrap_or_default();
+            first.to_ascii_uppercase() + rest
+        });
     Vec::from_iter(words).join("-")
 }
 
@@ -215,8 +262,14 @@ const OF_MESSAGE: [&str; 8] = [
 ];
 
 /// The balancer has written or checked these. The server always gets them.
-const OF_BALANCER: [&str; 6] =
-    ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
+const OF_BALANCER: [&str; 6] = [
+    "forwarded",
+    "via",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-real-ip",
+];
 
 /// The server always gets these too, so that its span joins the request's trace.
 const OF_TRACE: [&str; 2] = ["traceparent", "tracestate"];

@@ -12,10 +12,17 @@ pub(crate) struct Edits(Vec<(HeaderChange, bool)>);
 impl Edits {
     pub fn new(edits: &[HeaderEdit]) -> Edits {
         let mut changes = Vec::new();
-        for HeaderEdit { name, action, value } in edits {
+        for HeaderEdit {
+            name,
+            action,
+            value,
+        } in edits
+        {
             let value = HeaderValue::from_bytes(value.expose().as_bytes());
             // `HeaderEdit::new` has checked both.
-            let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value) else { continue };
+            let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value) else {
+                continue;
+            };
             let needs_tls = *action == HeaderAction::SetOverTls;
             if *action != HeaderAction::Add {
                 changes.push((HeaderChange::Remove(name.clone()), needs_tls));
@@ -37,7 +44,8 @@ impl Edits {
     }
 
     pub fn apply_to_response(&self, headers: &mut HeaderMap, is_secure: bool) {
-        self.changes(is_secure).for_each(|change| change.apply(headers));
+        self.changes(is_secure)
+            .for_each(|change| change.apply(headers));
     }
 
     /// An instance may trust a header that a route sets or removes, so the client's other spellings
@@ -53,13 +61,18 @@ impl Edits {
 
     /// True if it changes this header, in any spelling.
     pub fn touches(&self, name: &str) -> bool {
-        self.0.iter().any(|(HeaderChange::Remove(known) | HeaderChange::Append(known, _), _)| {
-            are_alike(name, known.as_str())
-        })
+        self.0.iter().any(
+            |(HeaderChange::Remove(known) | HeaderChange::Append(known, _), _)| {
+                are_alike(name, known.as_str())
+            },
+        )
     }
 
     fn changes(&self, is_secure: bool) -> impl Iterator<Item = &HeaderChange> {
-        let wanted = self.0.iter().filter(move |(_, needs_tls)| is_secure || !needs_tls);
+        let wanted = self
+            .0
+            .iter()
+            .filter(move |(_, needs_tls)| is_secure || !needs_tls);
         wanted.map(|(change, _)| change)
     }
 }
@@ -74,8 +87,12 @@ pub(crate) fn are_alike(one: &str, other: &str) -> bool {
 }
 
 pub(crate) fn remove_if(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    let unwanted =
-        Vec::from_iter(headers.keys().filter(|name| is_unwanted(name.as_str())).cloned());
+    let unwanted = Vec::from_iter(
+        headers
+            .keys()
+            .filter(|name| is_unwanted(name.as_str()))
+            .cloned(),
+    );
     for name in unwanted {
         headers.remove(name);
     }
@@ -87,7 +104,10 @@ pub(crate) fn set(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue)
 }
 
 pub(crate) fn host_of(headers: &HeaderMap) -> &str {
-    headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
+    headers
+        .get(HOST)
+        .and_then(|host| host.to_str().ok())
+        .unwrap_or_default()
 }
 
 /// Names the port that the client has asked for, unless a trusted proxy has done so.
@@ -95,9 +115,15 @@ pub(crate) fn add_port(headers: &mut HeaderMap, is_secure: bool) {
     if headers.contains_key(X_FORWARDED_PORT) {
         return;
     }
-    let port = host_of(headers).rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    let port = host_of(headers)
+        .rsplit_once(':')
+        .and_then(|(_, port)| port.parse::<u16>().ok());
     let usual = || HeaderValue::from_static(if is_secure { "443" } else { "80" });
-    set(headers, X_FORWARDED_PORT, port.map_or_else(usual, HeaderValue::from));
+    set(
+        headers,
+        X_FORWARDED_PORT,
+        port.map_or_else(usual, HeaderValue::from),
+    );
 }
 
 /// `Forwarded` says the same as these.

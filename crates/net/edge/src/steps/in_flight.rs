@@ -28,7 +28,10 @@ pub(crate) struct Permit {
 
 impl InFlight {
     pub fn new(limit: &InFlightLimit, counter: Arc<Counter>) -> InFlight {
-        InFlight { limit: limit.clone(), counter }
+        InFlight {
+            limit: limit.clone(),
+            counter,
+        }
     }
 
     /// # Errors
@@ -43,7 +46,10 @@ impl InFlight {
             return Err(refusal.with_header(RETRY_AFTER, HeaderValue::from(1)));
         }
         open.insert(key, count + 1);
-        Ok(Permit { counter: self.counter.clone(), key })
+        Ok(Permit {
+            counter: self.counter.clone(),
+            key,
+        })
     }
 }
 

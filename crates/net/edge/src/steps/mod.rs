@@ -68,7 +68,9 @@ impl PlannedStep {
             Step::InFlightLimit(limit) => {
                 PlannedStep::InFlight(InFlight::new(limit, counters.of(route, position)))
             }
-            Step::BodyLimit { bytes_max } => PlannedStep::BodyLimit { bytes_max: *bytes_max },
+            Step::BodyLimit { bytes_max } => PlannedStep::BodyLimit {
+                bytes_max: *bytes_max,
+            },
             Step::BasicAuth(auth) => {
                 let auth = BasicAuth::new(auth, origin, user_files);
                 PlannedStep::Authentication(Authentication::Basic(Box::new(auth)))
@@ -86,7 +88,10 @@ impl PlannedStep {
 
 /// For a client that a list of addresses keeps out.
 pub(crate) fn forbidden() -> Refusal {
-    Refusal::new(StatusCode::FORBIDDEN, "this route is not available from your address")
+    Refusal::new(
+        StatusCode::FORBIDDEN,
+        "this route is not available from your address",
+    )
 }
 
 /// A number that the requests which share a limit have in common. Clients cannot predict it.
@@ -105,9 +110,9 @@ fn limit_key(per: &LimitKey, limit: u64, client: IpAddr, headers: &HeaderMap) ->
         LimitKey::Host => {
             HASHER.hash_one((limit, host::name(host_of(headers)).to_ascii_lowercase()))
         }
-        LimitKey::Header(name) => {
-            headers.get(name).map_or_else(by_client, |value| HASHER.hash_one((limit, value)))
-        }
+        LimitKey::Header(name) => headers
+            .get(name)
+            .map_or_else(by_client, |value| HASHER.hash_one((limit, value))),
     }
 }
 
@@ -118,7 +123,12 @@ mod tests {
     #[test]
     fn a_client_is_an_ipv4_address_or_an_ipv6_network() {
         let key = |client: &str| {
-            limit_key(&LimitKey::Client, 1, client.parse().unwrap(), &HeaderMap::new())
+            limit_key(
+                &LimitKey::Client,
+                1,
+                client.parse().unwrap(),
+                &HeaderMap::new(),
+            )
         };
         assert_eq!(key("2001:db8:0:1::1"), key("2001:db8:0:1:ffff::2"));
         assert_ne!(key("2001:db8:0:1::1"), key("2001:db8:0:2::1"));

@@ -45,8 +45,17 @@ impl RateLimit {
     pub fn new(limit: &model::RateLimit, counter: Arc<Counter>) -> RateLimit {
         let interval_ns = (whole_ns(limit.period) / limit.requests.max(1)).max(1);
         let tolerance_ns = interval_ns.saturating_mul(limit.burst.saturating_sub(1));
-        let id = hash_of(format!("{} {interval_ns} {tolerance_ns}", counter.id).as_bytes(), 0);
-        RateLimit { id, _counter: counter, per: limit.per.clone(), interval_ns, tolerance_ns }
+        let id = hash_of(
+            format!("{} {interval_ns} {tolerance_ns}", counter.id).as_bytes(),
+            0,
+        );
+        RateLimit {
+            id,
+            _counter: counter,
+            per: limit.per.clone(),
+            interval_ns,
+            tolerance_ns,
+        }
     }
 
     /// # Errors
@@ -68,14 +77,26 @@ impl RateLimit {
     /// The error is the time until the bucket has a request again.
     fn take(&self, buckets: &Buckets, key: u64, now: Duration) -> Result<(), Duration> {
         let now_ns = whole_ns(now);
-        let Some(mut set) = buckets.set_of(key).map(lock) else { return Ok(()) };
-        let own_or_fullest =
-            set.iter_mut().min_by_key(|other| (other.key != key, other.full_at_ns));
-        let Some(bucket) = own_or_fullest else { return Ok(()) };
-        let full_at_ns = if bucket.key == key { bucket.full_at_ns.max(now_ns) } else { now_ns };
+        let Some(mut set) = buckets.set_of(key).map(lock) else {
+            return Ok(());
+        };
+        let own_or_fullest = set
+            .iter_mut()
+            .min_by_key(|other| (other.key != key, other.full_at_ns));
+        let Some(bucket) = own_or_fullest else {
+            return Ok(());
+        };
+        let full_at_ns = if bucket.key == key {
+            bucket.full_at_ns.max(now_ns)
+        } else {
+            now_ns
+        };
         match (full_at_ns - now_ns).saturating_sub(self.tolerance_ns) {
             0 => {
-                *bucket = Bucket { key, full_at_ns: full_at_ns.saturating_add(self.interval_ns) };
+                *bucket = Bucket {
+                    key,
+                    full_at_ns: full_at_ns.saturating_add(self.interval_ns),
+                };
                 Ok(())
             }
             wait_ns => Err(Duration::from_nanos(wait_ns)),
@@ -86,7 +107,9 @@ impl RateLimit {
 impl Buckets {
     fn set_of(&self, key: u64) -> Option<&Mutex<[Bucket; BUCKETS_PER_SET]>> {
         let count = BUCKETS_MAX / BUCKETS_PER_SET;
-        let sets = self.0.get_or_init(|| (0..count).map(|_| Mutex::default()).collect());
+        let sets = self
+            .0
+            .get_or_init(|| (0..count).map(|_| Mutex::default()).collect());
         sets.get(usize::try_from(key % count as u64).ok()?)
     }
 }
@@ -106,7 +129,12 @@ mod tests {
     fn limit(requests: u64, burst: u64) -> RateLimit {
         let period = Duration::from_secs(1);
         RateLimit::new(
-            &model::RateLimit { requests, period, burst, per: LimitKey::Client },
+            &model::RateLimit {
+                requests,
+                period,
+                burst,
+                per: LimitKey::Client,
+            },
             Arc::default(),
         )
     }
@@ -115,7 +143,10 @@ mod tests {
     fn a_bucket_allows_its_burst_and_then_its_rate() {
         let (limit, buckets, ms) = (limit(10, 3), Buckets::default(), Duration::from_millis);
         let take = |at_ms| limit.take(&buckets, 7, ms(at_ms));
-        assert_eq!([0, 0, 0, 0, 40].map(take), [Ok(()), Ok(()), Ok(()), Err(ms(100)), Err(ms(60))]);
+        assert_eq!(
+            [0, 0, 0, 0, 40].map(take),
+            [Ok(()), Ok(()), Ok(()), Err(ms(100)), Err(ms(60))]
+        );
         assert_eq!([100, 100].map(take), [Ok(()), Err(ms(100))]);
         assert_eq!([9000; 4].map(take), [Ok(()), Ok(()), Ok(()), Err(ms(100))]);
     }

@@ -21,15 +21,26 @@ async fn only_a_user_with_the_right_password_reaches_the_instance() {
     });
     let (front, web) = Front::with_route(json!({ "basic_auth": auth })).await;
     let twice = format!("{}\n{}", login("ann:secret"), login("root:"));
-    for headers in ["", "authorization: Basic !", &login("ann:wrong"), &login("eve:secret"), &twice]
-    {
+    for headers in [
+        "",
+        "authorization: Basic !",
+        &login("ann:wrong"),
+        &login("eve:secret"),
+        &twice,
+    ] {
         let reply = front.get("a/", headers).await;
         let challenge = reply.header("www-authenticate");
-        assert_eq!((reply.status, challenge), (401, Some(r#"Basic realm="the \"shop\"""#)));
+        assert_eq!(
+            (reply.status, challenge),
+            (401, Some(r#"Basic realm="the \"shop\"""#))
+        );
     }
     assert_eq!(web.connections(), 0);
     for user in ["ann", "bob", "ann"] {
-        let headers = format!("{}\nx-user: root\nx_user: root", login(&format!("{user}:secret")));
+        let headers = format!(
+            "{}\nx-user: root\nx_user: root",
+            login(&format!("{user}:secret"))
+        );
         let reply = front.get("a/", &headers).await;
         let received = ["x-user", "x_user", "authorization"].map(|name| reply.received(name));
         assert_eq!(received, [Some(user), None, None]);
@@ -45,7 +56,13 @@ async fn a_user_who_is_removed_from_the_file_is_not_remembered() {
     let path = directory.path().join("users");
     let route = json!({ "basic_auth": { "users_file": path }, "respond": { "status": 200 } });
     let block = json!({ "routes": [route] });
-    assert!(load(block.clone()).err().unwrap().to_string().contains("cannot read"));
+    assert!(
+        load(block.clone())
+            .err()
+            .unwrap()
+            .to_string()
+            .contains("cannot read")
+    );
     std::fs::write(&path, BOB).unwrap();
     let front = Front::start(block.clone());
     assert_eq!(front.get("a/", &login("bob:secret")).await.status, 200);
@@ -59,7 +76,10 @@ fn a_password_in_plain_text_is_refused_without_being_repeated() {
     let block =
         json!({ "routes": [{ "basic_auth": { "users": ["ann:hunter2"] }, "service": "web" }] });
     let error = load(block).err().unwrap().to_string();
-    assert!(error.contains("\"ann\" is not bcrypt") && !error.contains("hunter2"), "{error}");
+    assert!(
+        error.contains("\"ann\" is not bcrypt") && !error.contains("hunter2"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -70,8 +90,13 @@ async fn an_authentication_server_decides_and_names_the_user() {
     let (front, web) = Front::with_route(json!({ "forward_auth": auth })).await;
     let claims = "x-user: root\nx_groups: admins\nx-original-url: /open\nx-forwarded-uri: /open";
     let headers = format!("{claims}\ncontent-length: 4");
-    let denied = front.send("POST", "a.test/pay?id=1", &headers, "data").await;
-    assert_eq!((denied.status, denied.header("location")), (302, Some("https://login/")));
+    let denied = front
+        .send("POST", "a.test/pay?id=1", &headers, "data")
+        .await;
+    assert_eq!(
+        (denied.status, denied.header("location")),
+        (302, Some("https://login/"))
+    );
     assert_eq!((denied.line(), web.connections()), ("GET /auth?app=1", 0));
     for (name, value) in [
         ("host", Some(&*server.address.to_string())),
@@ -87,12 +112,18 @@ async fn an_authentication_server_decides_and_names_the_user() {
     }
     let headers = format!("{headers}\ncookie: session=good");
     let allowed = front.send("POST", "a.test/pay", &headers, "data").await;
-    assert!(allowed.instance() == "web-1" && allowed.body.ends_with("\ndata"), "{allowed:?}");
+    assert!(
+        allowed.instance() == "web-1" && allowed.body.ends_with("\ndata"),
+        "{allowed:?}"
+    );
     let received = ["x-user", "x_groups", "x-auth-level"].map(|name| allowed.received(name));
     assert_eq!(received, [Some("ann"), None, None]);
     assert_eq!(server.connections(), 1);
     server.stop().await;
-    assert_eq!(front.get("a.test/", "cookie: session=good").await.status, 503);
+    assert_eq!(
+        front.get("a.test/", "cookie: session=good").await.status,
+        503
+    );
 }
 
 #[tokio::test]
@@ -100,12 +131,26 @@ async fn an_authentication_server_is_asked_about_the_path_that_the_instance_read
     let server = Echo::start("auth").await;
     let auth = json!({ "url": format!("http://{}/auth", server.address) });
     let (front, _web) = Front::with_route(json!({ "forward_auth": auth })).await;
-    for url in ["a/public/../admin?q", "a/public/%2e%2E/admin?q", "a/%61dmin?q"] {
-        assert_eq!(front.get(url, "").await.received("x-forwarded-uri"), Some("/admin?q"), "{url}");
+    for url in [
+        "a/public/../admin?q",
+        "a/public/%2e%2E/admin?q",
+        "a/%61dmin?q",
+    ] {
+        assert_eq!(
+            front.get(url, "").await.received("x-forwarded-uri"),
+            Some("/admin?q"),
+            "{url}"
+        );
     }
     let session = "cookie: session=good";
-    assert_eq!(front.get("a/admin/../public", session).await.line(), "GET /public");
-    assert_eq!(front.get("a/%7eann/a%2fb", session).await.line(), "GET /%7eann/a%2fb");
+    assert_eq!(
+        front.get("a/admin/../public", session).await.line(),
+        "GET /public"
+    );
+    assert_eq!(
+        front.get("a/%7eann/a%2fb", session).await.line(),
+        "GET /%7eann/a%2fb"
+    );
     for url in ["a/public/..%2Fadmin", "a/public/..;/admin"] {
         assert_eq!(front.get(url, session).await.status, 400, "{url}");
     }
@@ -138,7 +183,12 @@ async fn a_pattern_of_response_headers_also_removes_those_of_the_client() {
         "traefik.http.middlewares.sso.forwardauth.authResponseHeadersRegex=^X-Auth-",
     ];
     front.register("web", &[web.row("web", &tags)]);
-    let reply = front.get("web/", "cookie: session=good\nx_auth_level: 9\nx-auth-role: root").await;
+    let reply = front
+        .get(
+            "web/",
+            "cookie: session=good\nx_auth_level: 9\nx-auth-role: root",
+        )
+        .await;
     let received = ["x-auth-level", "x_auth_level", "x-auth-role"].map(|name| reply.received(name));
     assert_eq!(received, [Some("2"), None, None], "{reply:?}");
 }
@@ -157,8 +207,14 @@ async fn an_authentication_server_behind_its_own_route_is_not_asked_without_end(
 fn a_url_with_a_raw_sign_in_its_password_is_refused_without_showing_it() {
     for url in ["http://ann:4711#x@sso/", "http://ann:4711?x@sso/"] {
         let route = json!({ "service": "web", "forward_auth": { "url": url } });
-        let error = load(json!({ "routes": [route] })).err().unwrap().to_string();
-        assert!(error.contains("not a valid address") && !error.contains("4711"), "{error}");
+        let error = load(json!({ "routes": [route] }))
+            .err()
+            .unwrap()
+            .to_string();
+        assert!(
+            error.contains("not a valid address") && !error.contains("4711"),
+            "{error}"
+        );
     }
 }
 
@@ -180,7 +236,19 @@ async fn no_trailer_stands_in_for_a_header_that_the_front_door_decides_on() {
         login("bob:secret")
     );
     let trailers = String::from_iter(names.split(',').map(|name| format!("{name}: 1\r\n")));
-    let reply = front.send("POST", "a/", &headers, &format!("1\r\na\r\n0\r\n{trailers}\r\n")).await;
-    let received = Vec::from_iter(reply.body.lines().filter(|line| line.starts_with("trailer-")));
+    let reply = front
+        .send(
+            "POST",
+            "a/",
+            &headers,
+            &format!("1\r\na\r\n0\r\n{trailers}\r\n"),
+        )
+        .await;
+    let received = Vec::from_iter(
+        reply
+            .body
+            .lines()
+            .filter(|line| line.starts_with("trailer-")),
+    );
     assert_eq!(received, ["trailer-x-sum: received"], "{reply:?}");
 }

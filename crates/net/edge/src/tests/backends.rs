@@ -14,7 +14,15 @@ fn canary_block(percent: u32) -> Value {
 }
 
 fn cookie(reply: &Reply) -> String {
-    format!("cookie: other=1; {}", reply.header("set-cookie").unwrap().split(';').next().unwrap())
+    format!(
+        "cookie: other=1; {}",
+        reply
+            .header("set-cookie")
+            .unwrap()
+            .split(';')
+            .next()
+            .unwrap()
+    )
 }
 
 #[tokio::test]
@@ -24,7 +32,9 @@ async fn a_split_without_instances_leaves_its_share_to_those_that_have_one() {
     let front = Front::start(canary_block(50));
     let feeds = front.feed(&catalog).await;
     let set = |catalog: &[CheckServiceNode]| {
-        feeds.iter().for_each(|feed| assert!(answer(feed, catalog).is_some()))
+        feeds
+            .iter()
+            .for_each(|feed| assert!(answer(feed, catalog).is_some()))
     };
     assert_eq!(front.instances("a/", "", 40).await, ["new", "old"]);
     set(&[old.row("web", &["stable"])]);
@@ -32,7 +42,10 @@ async fn a_split_without_instances_leaves_its_share_to_those_that_have_one() {
     front.edge.change(load(canary_block(0)).unwrap());
     set(&[new.row("web", &["canary"])]);
     let reply = front.get("a/", "").await;
-    assert_eq!(reply.body, "the catalog has no instance of web with the tag stable\n");
+    assert_eq!(
+        reply.body,
+        "the catalog has no instance of web with the tag stable\n"
+    );
     assert_eq!((reply.status, reply.header("set-cookie")), (503, None));
 }
 
@@ -40,13 +53,24 @@ async fn a_split_without_instances_leaves_its_share_to_those_that_have_one() {
 async fn a_cookie_keeps_its_instance_on_every_balancer_for_as_long_as_that_works() {
     let (mut new, other) = (Echo::start("new-1").await, Echo::start("new-2").await);
     let old = Echo::start("old").await;
-    let catalog =
-        [new.row("web", &["canary"]), other.row("web", &["canary"]), old.row("web", &["stable"])];
-    let (first, second) = (Front::start(canary_block(100)), Front::start(canary_block(1)));
+    let catalog = [
+        new.row("web", &["canary"]),
+        other.row("web", &["canary"]),
+        old.row("web", &["stable"]),
+    ];
+    let (first, second) = (
+        Front::start(canary_block(100)),
+        Front::start(canary_block(1)),
+    );
     first.feed(&[new.row("web", &["canary"])]).await;
     second.feed(&catalog).await;
     let reply = first.get("a/", "cookie: seat=nonsense").await;
-    assert!(reply.header("set-cookie").unwrap().ends_with("; Path=/; HttpOnly"));
+    assert!(
+        reply
+            .header("set-cookie")
+            .unwrap()
+            .ends_with("; Path=/; HttpOnly")
+    );
     let seat = cookie(&reply);
     assert_eq!(second.instances("a/", &seat, 6).await, ["new-1"]);
     assert_eq!(second.get("a/", &seat).await.header("set-cookie"), None);
@@ -63,14 +87,20 @@ async fn tags_bring_routes_with_the_instances_that_have_them() {
     let front = Front::start(json!({ "routes_from_tags": true }));
     let (one, two) = (Echo::start("one").await, Echo::start("two").await);
     let mut rows = [
-        one.row("web", &["urlprefix-a.test/", "urlprefix-a.test/api strip=/api"]),
+        one.row(
+            "web",
+            &["urlprefix-a.test/", "urlprefix-a.test/api strip=/api"],
+        ),
         two.row("web", &["urlprefix-a.test/"]),
     ];
     front.register("web", &rows);
     assert_eq!(front.instances("a.test/", "", 4).await, ["one", "two"]);
     assert_eq!(front.instances("a.test/api", "", 4).await, ["one"]);
     let reply = front.get("a.test/api/x", "x-real-ip: 10.0.0.1").await;
-    assert_eq!((reply.line(), reply.received("x-real-ip")), ("GET /x", Some("127.0.0.1")));
+    assert_eq!(
+        (reply.line(), reply.received("x-real-ip")),
+        ("GET /x", Some("127.0.0.1"))
+    );
     let status = front.edge.status(front.proxy.address());
     let instances = status.iter().flat_map(|service| &service.instances);
     let counts = Vec::from_iter(instances.map(|instance| (&*instance.id, instance.requests)));
@@ -93,11 +123,19 @@ async fn tags_bring_routes_with_the_instances_that_have_them() {
 
 #[tokio::test]
 async fn a_route_that_cannot_protect_is_closed_and_hides_the_next() {
-    let (front, web) =
-        (Front::start(json!({ "routes_from_tags": true })), Echo::start("web").await);
-    front.register("web", &[web.row("web", &["urlprefix-/", "urlprefix-/admin auth=missing"])]);
+    let (front, web) = (
+        Front::start(json!({ "routes_from_tags": true })),
+        Echo::start("web").await,
+    );
+    front.register(
+        "web",
+        &[web.row("web", &["urlprefix-/", "urlprefix-/admin auth=missing"])],
+    );
     assert_eq!(
-        [front.get("a/", "").await.status, front.get("a/admin", "").await.status],
+        [
+            front.get("a/", "").await.status,
+            front.get("a/admin", "").await.status
+        ],
         [200, 503]
     );
 }
@@ -111,7 +149,10 @@ async fn before_all_tags_are_read_only_the_routes_of_the_settings_answer() {
     front.edge.set_service("web", rows, &BTreeSet::new());
     let mut early = front.begin("GET", "a/admin", "connection: close").await;
     assert_eq!(front.get("a/health", "").await.status, 204);
-    front.register("admin", &[web.row("admin", &["urlprefix-/admin allow=ip:10.0.0.0/8"])]);
+    front.register(
+        "admin",
+        &[web.row("admin", &["urlprefix-/admin allow=ip:10.0.0.0/8"])],
+    );
     assert_eq!(Reply::read(&mut early).await.status, 403);
 }
 
@@ -143,8 +184,10 @@ async fn a_successor_gets_all_requests_of_an_instance_whose_agent_is_away() {
 
 #[tokio::test]
 async fn routes_stay_while_the_agent_of_their_last_instance_is_away() {
-    let (front, web) =
-        (Front::start(json!({ "routes_from_tags": true })), Echo::start("web").await);
+    let (front, web) = (
+        Front::start(json!({ "routes_from_tags": true })),
+        Echo::start("web").await,
+    );
     front.register("web", &[with_agent(web.row("web", &["urlprefix-/"]))]);
     let left = BTreeSet::from(["node".to_owned()]);
     assert!(front.edge.set_service("web", Vec::new(), &left).is_some());
@@ -160,7 +203,11 @@ async fn connections_and_ejections_survive_changes_of_tags_and_settings() {
     let register = |tag| front.register("web", &[dead.row("web", &[tag]), good.row("web", &[tag])]);
     let errors = || {
         let status = front.edge.status(front.proxy.address());
-        status.iter().flat_map(|service| &service.instances).map(|one| one.errors).sum::<u64>()
+        status
+            .iter()
+            .flat_map(|service| &service.instances)
+            .map(|one| one.errors)
+            .sum::<u64>()
     };
     register("urlprefix-/old");
     assert_eq!(front.instances("a/old", "", 2).await, ["good"]);
@@ -168,7 +215,9 @@ async fn connections_and_ejections_survive_changes_of_tags_and_settings() {
     assert!(errors() > 0);
     assert_eq!(front.get("a/new", "").await.instance(), "good");
     assert_eq!(good.connections(), 1);
-    front.edge.change(load(json!({ "routes_from_tags": true, "retries": 3 })).unwrap());
+    front
+        .edge
+        .change(load(json!({ "routes_from_tags": true, "retries": 3 })).unwrap());
     assert!(errors() > 0);
     assert_eq!(front.get("a/new", "").await.instance(), "good");
 }
@@ -182,7 +231,12 @@ async fn routes_share_a_connection_and_may_name_another_port() {
     front.register("web", &rows);
     front.register("api", &[web.row("api", &["urlprefix-/c"])]);
     front.feed(&rows).await;
-    for (url, instance) in [("h/a", "web"), ("h/b", "web"), ("h/c", "web"), ("h/admin", "admin")] {
+    for (url, instance) in [
+        ("h/a", "web"),
+        ("h/b", "web"),
+        ("h/c", "web"),
+        ("h/admin", "admin"),
+    ] {
         assert_eq!(front.get(url, "").await.instance(), instance);
     }
     assert_eq!(web.connections(), 1);
@@ -191,14 +245,24 @@ async fn routes_share_a_connection_and_may_name_another_port() {
 #[tokio::test]
 async fn a_feed_lasts_as_long_as_a_route_needs_its_instances() {
     let web = Echo::start("web-1").await;
-    let (catalog, front) = ([web.row("web", &[])], Front::start(json!({ "service": "web" })));
+    let (catalog, front) = (
+        [web.row("web", &[])],
+        Front::start(json!({ "service": "web" })),
+    );
     let feed = front.feed(&catalog).await.pop().unwrap();
-    front.edge.change(load(json!({ "service": "web", "policy": "least_requests" })).unwrap());
+    front
+        .edge
+        .change(load(json!({ "service": "web", "policy": "least_requests" })).unwrap());
     assert!(front.feed(&[]).await.is_empty());
     assert_eq!(front.get("a/", "").await.instance(), "web-1");
-    front.edge.change(load(json!({ "service": "web", "datacenter": "dc2" })).unwrap());
+    front
+        .edge
+        .change(load(json!({ "service": "web", "datacenter": "dc2" })).unwrap());
     timeout(TIME_MAX, feed.unused()).await.unwrap();
-    assert_eq!(front.feed(&[]).await.pop().unwrap().source().datacenter, "dc2");
+    assert_eq!(
+        front.feed(&[]).await.pop().unwrap().source().datacenter,
+        "dc2"
+    );
     assert_eq!(answer(&feed, &catalog), None);
     assert_eq!(front.get("a/", "").await.status, 503);
 }
@@ -209,9 +273,16 @@ async fn the_tags_of_an_instance_count_while_no_check_is_critical() {
     let front = Front::start(json!({ "routes_from_tags": true }));
     for (status, expected) in [("critical", "old"), ("warning", "new"), ("critical", "old")] {
         let mut row = new.row("web", &["urlprefix-a/api"]);
-        row.checks.push(HealthCheck { status: status.to_owned(), ..HealthCheck::default() });
+        row.checks.push(HealthCheck {
+            status: status.to_owned(),
+            ..HealthCheck::default()
+        });
         front.register("web", &[old.row("web", &["urlprefix-a/"]), row]);
-        assert_eq!(front.get("a/api", "").await.instance(), expected, "{status}");
+        assert_eq!(
+            front.get("a/api", "").await.instance(),
+            expected,
+            "{status}"
+        );
     }
 }
 
@@ -226,7 +297,10 @@ async fn a_panic_threshold_exposes_no_instance_whose_tags_do_not_count() {
     ];
     for row in &mut rows[1..] {
         row.service.meta = Some([(PANIC_THRESHOLD.to_owned(), "90".to_owned())].into());
-        row.checks.push(HealthCheck { status: "critical".to_owned(), ..HealthCheck::default() });
+        row.checks.push(HealthCheck {
+            status: "critical".to_owned(),
+            ..HealthCheck::default()
+        });
     }
     let front = Front::start(json!({ "routes_from_tags": true }));
     front.register("web", &rows);
@@ -245,5 +319,8 @@ async fn a_host_that_moves_from_a_tag_to_the_settings_is_never_without_a_route()
         .edge
         .change(load(json!({ "certificate_dir": ca.directory(), "routes": routes })).unwrap());
     assert!(front.edge.table().tls_host("a.test").is_some());
-    assert!(!changes.has_changed().unwrap(), "the host was gone for a moment");
+    assert!(
+        !changes.has_changed().unwrap(),
+        "the host was gone for a moment"
+    );
 }

@@ -35,11 +35,22 @@ async fn each_name_gets_its_certificate_and_a_session_outlasts_a_reload() {
         let reply = ask(&mut stream, &format!("{name}/"), "").await;
         assert_eq!(reply.received("x-forwarded-proto"), Some("https"));
     }
-    let unknown = shake(&client, address, "c.test").await.unwrap_err().to_string();
-    assert!(unknown.contains(r#"only valid for DnsName("a.test")"#), "{unknown}");
+    let unknown = shake(&client, address, "c.test")
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        unknown.contains(r#"only valid for DnsName("a.test")"#),
+        "{unknown}"
+    );
     for protocol in ["h2", "http/1.0"] {
-        let stream = shake(&with_protocol(&client, protocol), address, "a.test").await.unwrap();
-        assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol.as_bytes()));
+        let stream = shake(&with_protocol(&client, protocol), address, "a.test")
+            .await
+            .unwrap();
+        assert_eq!(
+            stream.get_ref().1.alpn_protocol(),
+            Some(protocol.as_bytes())
+        );
     }
 }
 
@@ -58,17 +69,31 @@ async fn a_route_checks_the_client_certificate_for_each_request() {
         })
     };
     let (front, web) = (Front::start(block(&clients)), Echo::start("web-1").await);
-    let (_feeds, address) = (front.feed(&[web.row("web", &[])]).await, front.proxy.address());
+    let (_feeds, address) = (
+        front.feed(&[web.row("web", &[])]).await,
+        front.proxy.address(),
+    );
     let forged = "x-client-subject: CN=root\r\nx_client_subject: CN=root\r\n";
 
-    let mut anonymous = shake(&ca.client(None), address, "www.a.test").await.unwrap();
-    assert_eq!(ask(&mut anonymous, "www.a.test/admin", forged).await.status, 403);
+    let mut anonymous = shake(&ca.client(None), address, "www.a.test")
+        .await
+        .unwrap();
+    assert_eq!(
+        ask(&mut anonymous, "www.a.test/admin", forged).await.status,
+        403
+    );
     let open = ask(&mut anonymous, "www.a.test/", forged).await;
-    assert!(open.status == 200 && !open.body.contains("root"), "{open:?}");
+    assert!(
+        open.status == 200 && !open.body.contains("root"),
+        "{open:?}"
+    );
 
     let ada = ca.client(Some(clients.key("ada")));
     let mut not_asked = shake(&ada, address, "b.test").await.unwrap();
-    assert_eq!(ask(&mut not_asked, "www.a.test/admin", "").await.status, 421);
+    assert_eq!(
+        ask(&mut not_asked, "www.a.test/admin", "").await.status,
+        421
+    );
 
     let mut stranger = shake(&ca.client(Some(others.key("eve"))), address, "www.a.test").await;
     assert!(is_refused(stranger.as_mut().unwrap()).await);
@@ -84,7 +109,12 @@ async fn a_route_checks_the_client_certificate_for_each_request() {
     }
 
     front.edge.change(load(block(&others)).unwrap());
-    assert_eq!(ask(&mut known.unwrap(), "www.a.test/admin", "").await.status, 403);
+    assert_eq!(
+        ask(&mut known.unwrap(), "www.a.test/admin", "")
+            .await
+            .status,
+        403
+    );
     assert!(is_refused(&mut shake(&ada, address, "www.a.test").await.unwrap()).await);
 }
 
@@ -96,14 +126,22 @@ async fn a_listener_asks_every_client_or_refuses_those_without_a_certificate() {
             "listen_https": "127.0.0.1:0", "certificate_dir": ca.directory(), "service": "web",
             "client_ca_file": ca.file(), "client_certificates": mode,
         }));
-        let (_feeds, https) = (front.feed(&[web.row("web", &[])]).await, front.open("https"));
+        let (_feeds, https) = (
+            front.feed(&[web.row("web", &[])]).await,
+            front.open("https"),
+        );
         let ada = ca.client(Some(ca.key("ada")));
         let mut known = shake(&ada, https.address(), "a.test").await.unwrap();
         let reply = ask(&mut known, "a.test/", "").await;
         assert_eq!(reply.received("x-client-subject"), Some("CN=ada"));
-        let mut anonymous = shake(&ca.client(None), https.address(), "a.test").await.unwrap();
+        let mut anonymous = shake(&ca.client(None), https.address(), "a.test")
+            .await
+            .unwrap();
         assert_eq!(is_refused(&mut anonymous).await, is_required);
-        assert_eq!(front.get("a.test/", "").await.status, if is_required { 403 } else { 200 });
+        assert_eq!(
+            front.get("a.test/", "").await.status,
+            if is_required { 403 } else { 200 }
+        );
     }
 }
 
@@ -125,15 +163,33 @@ async fn only_a_ca_gets_the_answer_to_a_challenge_and_needs_no_certificate() {
         "client_ca_file": ca.file(), "client_certificates": "required",
     }));
     let (answer, address) = (ca.key("answer"), front.proxy.address());
-    front.edge.certificates().set_issuer(Arc::new(Challenge(answer.clone())));
+    front
+        .edge
+        .certificates()
+        .set_issuer(Arc::new(Challenge(answer.clone())));
     let any = Credentials::default().client_config(false).0;
     for (protocol, is_challenge) in [("acme-tls/1", true), ("http/1.1", false)] {
-        let mut stream = shake(&with_protocol(&any, protocol), address, "a.test").await.unwrap();
-        assert_eq!(stream.get_ref().1.peer_certificates() == Some(&answer.cert), is_challenge);
-        assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol.as_bytes()));
-        assert_eq!(stream.read(&mut [0]).await.is_ok_and(|bytes| bytes == 0), is_challenge);
+        let mut stream = shake(&with_protocol(&any, protocol), address, "a.test")
+            .await
+            .unwrap();
+        assert_eq!(
+            stream.get_ref().1.peer_certificates() == Some(&answer.cert),
+            is_challenge
+        );
+        assert_eq!(
+            stream.get_ref().1.alpn_protocol(),
+            Some(protocol.as_bytes())
+        );
+        assert_eq!(
+            stream.read(&mut [0]).await.is_ok_and(|bytes| bytes == 0),
+            is_challenge
+        );
     }
-    assert!(shake(&with_protocol(&any, "acme-tls/1"), address, "b.test").await.is_err());
+    assert!(
+        shake(&with_protocol(&any, "acme-tls/1"), address, "b.test")
+            .await
+            .is_err()
+    );
 }
 
 #[tokio::test]
@@ -142,16 +198,23 @@ async fn a_call_into_the_mesh_has_the_configuration_and_the_name_for_its_service
     let sidecar = Echo::speaking("api-proxy", Speaks::Tls(ca.acceptor("api.mesh"))).await;
     let routes =
         ["api", "bank"].map(|service| json!({ "host": service, "service": service, "mesh": true }));
-    let (config, client) =
-        (load(json!({ "mesh_service": "edge", "routes": routes })), ca.client(None));
+    let (config, client) = (
+        load(json!({ "mesh_service": "edge", "routes": routes })),
+        ca.client(None),
+    );
     let edge = Edge::new(config.unwrap().with_mesh(Arc::new(move |service, _| {
         let name = format!("{service}.mesh");
-        Ok((client.clone(), Arc::new(move || name.clone().try_into().ok())))
+        Ok((
+            client.clone(),
+            Arc::new(move || name.clone().try_into().ok()),
+        ))
     })));
     let rules = edge.rules(edge.table().settings().listeners.first().unwrap());
     let proxy = Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap();
     let front = Front { edge, proxy };
-    let _feeds = front.feed(&[sidecar.row("api", &[]), sidecar.row("bank", &[])]).await;
+    let _feeds = front
+        .feed(&[sidecar.row("api", &[]), sidecar.row("bank", &[])])
+        .await;
     assert_eq!(front.get("api/", "").await.instance(), "api-proxy");
     assert_eq!(front.get("bank/", "").await.status, 503);
 }
@@ -190,10 +253,15 @@ async fn a_route_that_needs_a_client_certificate_redirects_to_https_first() {
         ],
     }));
     let reply = front.get("a.test/a", "").await;
-    assert_eq!((reply.status, reply.header("location")), (301, Some("https://a.test:8443/a")));
-    for (url, headers) in
-        [("a.test/a", "x-forwarded-proto: https"), ("a.test/b", ""), ("a.test/c", "")]
-    {
+    assert_eq!(
+        (reply.status, reply.header("location")),
+        (301, Some("https://a.test:8443/a"))
+    );
+    for (url, headers) in [
+        ("a.test/a", "x-forwarded-proto: https"),
+        ("a.test/b", ""),
+        ("a.test/c", ""),
+    ] {
         assert_eq!(front.get(url, headers).await.status, 403, "{url}");
     }
 }

@@ -31,16 +31,27 @@ impl ProxiedInstance {
                 spawn(boxed(ProxiedInstance::serve(stream, ends.clone())));
             }
         }));
-        ProxiedInstance { row, ended, _task: task }
+        ProxiedInstance {
+            row,
+            ended,
+            _task: task,
+        }
     }
 
     async fn serve(stream: TcpStream, ends: mpsc::UnboundedSender<String>) {
         let mut lines = BufReader::new(stream).lines();
         let first = lines.next_line().await.unwrap().unwrap();
-        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{first}", first.len());
+        let response = format!(
+            "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{first}",
+            first.len()
+        );
         while let Ok(Some(line)) = lines.next_line().await {
             if line.is_empty() {
-                lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+                lines
+                    .get_mut()
+                    .write_all(response.as_bytes())
+                    .await
+                    .unwrap();
             }
         }
         drop(ends.send(first));
@@ -69,7 +80,9 @@ async fn the_server_name_decides_between_passthrough_termination_and_requests() 
             },
         ],
     }));
-    let _feeds = front.feed(&[vault.row("vault", &[]), web.row("web", &[])]).await;
+    let _feeds = front
+        .feed(&[vault.row("vault", &[]), web.row("web", &[])])
+        .await;
     let (https, public) = (front.open("https"), ca.client(None));
     // Its first message spans several records and reads.
     let mut verbose = rustls::ClientConfig::clone(&private.client(None));
@@ -84,7 +97,10 @@ async fn the_server_name_decides_between_passthrough_termination_and_requests() 
     ] {
         let mut stream = shake(&client, https.address(), name).await.unwrap();
         let reply = ask(&mut stream, &format!("{name}/"), "").await;
-        assert_eq!((reply.instance(), reply.received("via").is_some()), (instance, is_request));
+        assert_eq!(
+            (reply.instance(), reply.received("via").is_some()),
+            (instance, is_request)
+        );
     }
     assert!(is_refused(&mut shake(&public, https.address(), "db.a.test").await.unwrap()).await);
     let mut reused = shake(&public, https.address(), "www.a.test").await.unwrap();
@@ -110,7 +126,11 @@ async fn a_tcp_listener_serves_clients_with_tls_without_it_and_silent_ones() {
     let (both, only_tls, client) = (front.open("both"), front.open("tls"), ca.client(None));
     let mut stream = shake(&client, both.address(), "a.test").await.unwrap();
     assert_eq!(ask(&mut stream, "a.test/", "").await.instance(), "web-1");
-    for sent in [&b"hello"[..], b"\x16\xff\xff\xff\xff only looks like TLS", b""] {
+    for sent in [
+        &b"hello"[..],
+        b"\x16\xff\xff\xff\xff only looks like TLS",
+        b"",
+    ] {
         let mut stream = TcpStream::connect(both.address()).await.unwrap();
         stream.write_all(sent).await.unwrap();
         let (mut instance, _) = timeout(TIME_MAX, greeter.accept()).await.unwrap().unwrap();
@@ -119,8 +139,13 @@ async fn a_tcp_listener_serves_clients_with_tls_without_it_and_silent_ones() {
         instance.read_exact(&mut received).await.unwrap();
         assert_eq!((&*received, stream.read_u8().await.unwrap()), (sent, 7));
     }
-    let unknown = shake(&client, only_tls.address(), "b.test").await.unwrap_err();
-    assert!(unknown.to_string().contains("UnrecognisedName"), "{unknown}");
+    let unknown = shake(&client, only_tls.address(), "b.test")
+        .await
+        .unwrap_err();
+    assert!(
+        unknown.to_string().contains("UnrecognisedName"),
+        "{unknown}"
+    );
     assert!(is_refused(&mut TcpStream::connect(only_tls.address()).await.unwrap()).await);
 }
 
@@ -140,10 +165,15 @@ async fn a_client_of_postgres_asks_for_tls_before_its_handshake() {
     let connect = async |name: &'static str, questions: &[(u8, u8)]| {
         let mut stream = TcpStream::connect(db.address()).await.unwrap();
         for &(code, answer) in questions {
-            stream.write_all(&[0, 0, 0, 8, 0x04, 0xd2, 0x16, code]).await.unwrap();
+            stream
+                .write_all(&[0, 0, 0, 8, 0x04, 0xd2, 0x16, code])
+                .await
+                .unwrap();
             assert_eq!(stream.read_u8().await.unwrap(), answer);
         }
-        TlsConnector::from(ca.client(None)).connect(name.try_into().unwrap(), stream).await
+        TlsConnector::from(ca.client(None))
+            .connect(name.try_into().unwrap(), stream)
+            .await
     };
     let (for_gss, for_tls) = ((0x30, b'N'), (0x2f, b'S'));
     for questions in [&[for_tls][..], &[for_gss, for_tls]] {
@@ -151,7 +181,10 @@ async fn a_client_of_postgres_asks_for_tls_before_its_handshake() {
         assert_eq!(ask(&mut stream, "a.test/", "").await.instance(), "web-1");
     }
     let refusal = connect("b.test", &[for_tls]).await.unwrap_err();
-    assert!(refusal.to_string().contains("UnrecognisedName"), "{refusal}");
+    assert!(
+        refusal.to_string().contains("UnrecognisedName"),
+        "{refusal}"
+    );
 }
 
 #[tokio::test]
@@ -165,7 +198,10 @@ async fn only_a_listed_proxy_names_a_client_and_it_must() {
         })
     };
     let front = Front::start(block("127.0.0.0/8"));
-    let (_feeds, https) = (front.feed(&[web.row("web", &[])]).await, front.open("https"));
+    let (_feeds, https) = (
+        front.feed(&[web.row("web", &[])]).await,
+        front.open("https"),
+    );
     for (header, client) in [(HEADER, "192.0.2.7"), (b"PROXY UNKNOWN\r\n", "127.0.0.1")] {
         // The header arrives together with the client's first bytes.
         let mut stream = BufStream::new(TcpStream::connect(https.address()).await.unwrap());
@@ -185,7 +221,10 @@ async fn only_a_listed_proxy_names_a_client_and_it_must() {
     assert!(is_refused(&mut TcpStream::connect(front.proxy.address()).await.unwrap()).await);
     front.edge.change(load(block("192.0.2.0/24")).unwrap());
     assert_eq!(send().await.status, 400);
-    assert_eq!(front.get("a.test/", "").await.received("x-forwarded-for"), Some("127.0.0.1"));
+    assert_eq!(
+        front.get("a.test/", "").await.received("x-forwarded-for"),
+        Some("127.0.0.1")
+    );
 }
 
 #[tokio::test]
@@ -199,21 +238,33 @@ async fn a_connection_that_names_a_client_serves_only_that_client_and_ends_with_
             { "service": "web" },
         ],
     }));
-    let (_feeds, raw) = (front.feed(std::slice::from_ref(&web.row)).await, front.open("raw"));
+    let (_feeds, raw) = (
+        front.feed(std::slice::from_ref(&web.row)).await,
+        front.open("raw"),
+    );
     let mut clients = Vec::new();
     for address in [front.proxy.address(), front.proxy.address(), raw.address()] {
         clients.push(TcpStream::connect(address).await.unwrap());
     }
     for _ in 0..2 {
         for client in &mut clients {
-            assert_eq!(ask(client, "a.test/named", "").await.body, header_for(client));
+            assert_eq!(
+                ask(client, "a.test/named", "").await.body,
+                header_for(client)
+            );
         }
     }
-    assert_eq!(ask(&mut clients[0], "a.test/", "").await.body, "GET / HTTP/1.1");
+    assert_eq!(
+        ask(&mut clients[0], "a.test/", "").await.body,
+        "GET / HTTP/1.1"
+    );
     for client in clients {
         let header = header_for(&client);
         drop(client);
-        assert_eq!(timeout(TIME_MAX, web.ended.recv()).await.unwrap(), Some(header));
+        assert_eq!(
+            timeout(TIME_MAX, web.ended.recv()).await.unwrap(),
+            Some(header)
+        );
     }
 }
 
@@ -234,7 +285,14 @@ async fn a_client_that_never_completes_its_start_is_closed() {
 #[tokio::test(start_paused = true)]
 async fn a_request_does_not_wait_for_the_tags_again_after_its_handshake() {
     let edge = Edge::new(load(json!({ "routes_from_tags": true })).unwrap());
-    assert!(timeout(Duration::from_secs(1), edge.shared.completion()).await.is_err());
+    assert!(
+        timeout(Duration::from_secs(1), edge.shared.completion())
+            .await
+            .is_err()
+    );
     assert!(!edge.shared.completion().await);
-    assert_eq!(timeout(Duration::from_secs(1), edge.shared.completion()).await, Ok(false));
+    assert_eq!(
+        timeout(Duration::from_secs(1), edge.shared.completion()).await,
+        Ok(false)
+    );
 }

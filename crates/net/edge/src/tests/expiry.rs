@@ -18,11 +18,17 @@ async fn open_websocket(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), url:
 async fn assert_echoes(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) {
     stream.write_u8(7).await.unwrap();
     stream.flush().await.unwrap();
-    assert_eq!(timeout(TIME_MAX, stream.read_u8()).await.unwrap().unwrap(), 7);
+    assert_eq!(
+        timeout(TIME_MAX, stream.read_u8()).await.unwrap().unwrap(),
+        7
+    );
 }
 
 async fn wait_for_end(stream: &mut (impl AsyncRead + Unpin)) {
-    timeout(TIME_MAX, stream.read_u8()).await.unwrap().unwrap_err();
+    timeout(TIME_MAX, stream.read_u8())
+        .await
+        .unwrap()
+        .unwrap_err();
 }
 
 #[tokio::test]
@@ -79,5 +85,8 @@ async fn a_connection_ends_when_the_verified_certificate_of_its_instance_expires
     wait_for_end(&mut verified).await;
     assert_echoes(&mut unverified).await;
     let reply = front.get("verified/", "").await;
-    assert!(reply.status == 503 && reply.body.contains("expired"), "{reply:?}");
+    assert!(
+        reply.status == 503 && reply.body.contains("expired"),
+        "{reply:?}"
+    );
 }

@@ -55,8 +55,10 @@ impl Echo {
 
     pub async fn speaking(name: &'static str, speaks: Speaks) -> Echo {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, connections) =
-            (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
+        let (address, connections) = (
+            listener.local_addr().unwrap(),
+            Arc::<AtomicUsize>::default(),
+        );
         let (mut task, count) = (JoinSet::new(), connections.clone());
         task.spawn(boxed(async move {
             let mut served = JoinSet::new();
@@ -65,7 +67,12 @@ impl Echo {
                 served.spawn(boxed(serve(name, Box::new(stream), speaks.clone())));
             }
         }));
-        Echo { name, address, connections, task }
+        Echo {
+            name,
+            address,
+            connections,
+            task,
+        }
     }
 
     pub fn row(&self, service: &str, tags: &[&str]) -> CheckServiceNode {
@@ -88,20 +95,34 @@ impl Echo {
 
 async fn serve(name: &'static str, mut stream: Box<dyn Stream>, speaks: Speaks) {
     if let Speaks::Tls(acceptor) = &speaks {
-        let Ok(decrypted) = acceptor.accept(stream).await else { return };
+        let Ok(decrypted) = acceptor.accept(stream).await else {
+            return;
+        };
         stream = Box::new(decrypted);
     }
-    let (stream, service) = (TokioIo::new(stream), service_fn(move |request| echo(name, request)));
+    let (stream, service) = (
+        TokioIo::new(stream),
+        service_fn(move |request| echo(name, request)),
+    );
     drop(match speaks {
         Speaks::Http2 => {
-            http2::Builder::new(BoxingExecutor).serve_connection(stream, service).await
+            http2::Builder::new(BoxingExecutor)
+                .serve_connection(stream, service)
+                .await
         }
-        _ => http1::Builder::new().serve_connection(stream, service).with_upgrades().await,
+        _ => {
+            http1::Builder::new()
+                .serve_connection(stream, service)
+                .with_upgrades()
+                .await
+        }
     });
 }
 
 async fn echo(name: &str, mut request: Request<Incoming>) -> hyper::Result<Response<Full<Bytes>>> {
-    let response = Response::builder().header("x-instance", name).header("server", "echo");
+    let response = Response::builder()
+        .header("x-instance", name)
+        .header("server", "echo");
     if request.headers().contains_key("upgrade") {
         let upgrade = hyper::upgrade::on(&mut request);
         spawn(boxed(async {
@@ -109,10 +130,16 @@ async fn echo(name: &str, mut request: Request<Incoming>) -> hyper::Result<Respo
             let _ = tokio::io::copy(&mut from, &mut to).await;
         }));
         let response = response.status(101).header("connection", "upgrade");
-        return Ok(response.header("upgrade", "websocket").body(Full::default()).unwrap());
+        return Ok(response
+            .header("upgrade", "websocket")
+            .body(Full::default())
+            .unwrap());
     }
     let (head, body) = request.into_parts();
-    let is_known = head.headers.get("cookie").is_some_and(|cookie| cookie == "session=good");
+    let is_known = head
+        .headers
+        .get("cookie")
+        .is_some_and(|cookie| cookie == "session=good");
     let response = match (head.uri.path(), is_known) {
         ("/auth", true) => response.header("x-user", "ann").header("x-auth-level", "2"),
         ("/auth", false) => response.status(302).header("location", "https://login/"),
@@ -123,7 +150,11 @@ async fn echo(name: &str, mut request: Request<Incoming>) -> hyper::Result<Respo
         text += &format!("{name}: {}\n", value.to_str().unwrap());
     }
     let body = body.collect().await?;
-    for name in body.trailers().into_iter().flat_map(|trailers| trailers.keys()) {
+    for name in body
+        .trailers()
+        .into_iter()
+        .flat_map(|trailers| trailers.keys())
+    {
         text += &format!("trailer-{name}: received\n");
     }
     text += str::from_utf8(&body.to_bytes()).unwrap();

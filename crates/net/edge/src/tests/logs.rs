@@ -19,20 +19,27 @@ async fn each_request_is_logged_as_its_client_sent_it() {
     let (front, web) = (Front::start(block.clone()), Echo::start("web-1").await);
     front.feed(&[web.row("web", &[])]).await;
     let headers = "content-length: 3\nx-request-id: forged";
-    let reply = front.send("POST", "a.example/api/x?token=s3cret", headers, "abc").await;
+    let reply = front
+        .send("POST", "a.example/api/x?token=s3cret", headers, "abc")
+        .await;
     let id = reply.header("x-request-id").unwrap();
     assert_eq!((id.len(), reply.received("x-request-id")), (36, Some(id)));
     assert_eq!(front.get("a.example/gone", "").await.status, 503);
     front.edge.change(load(block).unwrap());
     assert_eq!(front.get("a.example/other", "").await.status, 404);
     assert_eq!(front.get("a b/api/", "").await.status, 400);
-    let logins = front.get("ann:sesame@a.example/", "referer: http://ann:sesame@b/").await;
+    let logins = front
+        .get("ann:sesame@a.example/", "referer: http://ann:sesame@b/")
+        .await;
     assert_eq!(logins.status, 400);
     let edge = front.edge.clone();
     drop(front);
     edge.flush_logs();
     let log = std::fs::read_to_string(path).unwrap();
-    assert!(log.contains("REDACTED@a.example") && !log.contains("sesame"), "{log}");
+    assert!(
+        log.contains("REDACTED@a.example") && !log.contains("sesame"),
+        "{log}"
+    );
     let lines = Vec::from_iter(log.lines().map(|line| line.parse::<Value>().unwrap()));
     let statuses = Vec::from_iter(lines.iter().map(|line| line.get("status").unwrap()));
     assert_eq!(statuses, [200, 503, 404, 400, 400]);

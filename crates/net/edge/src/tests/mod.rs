@@ -51,8 +51,14 @@ impl Front {
 
     /// With one route to the service `web`, which has one instance.
     async fn with_route(mut route: Value) -> (Front, Echo) {
-        route.as_object_mut().unwrap().insert("service".to_owned(), "web".into());
-        let (front, web) = (Front::start(json!({ "routes": [route] })), Echo::start("web-1").await);
+        route
+            .as_object_mut()
+            .unwrap()
+            .insert("service".to_owned(), "web".into());
+        let (front, web) = (
+            Front::start(json!({ "routes": [route] })),
+            Echo::start("web-1").await,
+        );
         front.feed(&[web.row("web", &[])]).await;
         (front, web)
     }
@@ -79,7 +85,9 @@ impl Front {
     }
 
     async fn send(&self, method: &str, url: &str, headers: &str, body: &str) -> Reply {
-        let mut stream = self.begin(method, url, &format!("connection: close\n{headers}")).await;
+        let mut stream = self
+            .begin(method, url, &format!("connection: close\n{headers}"))
+            .await;
         stream.write_all(body.as_bytes()).await.unwrap();
         Reply::read(&mut stream).await
     }
@@ -110,10 +118,23 @@ impl Reply {
             head.push(timeout(TIME_MAX, stream.read_u8()).await.unwrap().unwrap());
         }
         let head = String::from_utf8(head).unwrap();
-        let mut body = vec![0; value(&head, "content-length").unwrap_or("0").parse().unwrap()];
-        timeout(TIME_MAX, stream.read_exact(&mut body)).await.unwrap().unwrap();
+        let mut body = vec![
+            0;
+            value(&head, "content-length")
+                .unwrap_or("0")
+                .parse()
+                .unwrap()
+        ];
+        timeout(TIME_MAX, stream.read_exact(&mut body))
+            .await
+            .unwrap()
+            .unwrap();
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-        Reply { status, head, body: String::from_utf8(body).unwrap() }
+        Reply {
+            status,
+            head,
+            body: String::from_utf8(body).unwrap(),
+        }
     }
 
     fn header(&self, name: &str) -> Option<&str> {
@@ -136,8 +157,12 @@ impl Reply {
 }
 
 fn value<'a>(head: &'a str, name: &str) -> Option<&'a str> {
-    let mut values = head.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
-    values.next().inspect(|_| assert_eq!(values.next(), None, "a second {name} in {head}"))
+    let mut values = head
+        .lines()
+        .filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+    values
+        .next()
+        .inspect(|_| assert_eq!(values.next(), None, "a second {name} in {head}"))
 }
 
 fn load(mut block: Value) -> Result<Config, ConfigError> {
@@ -146,7 +171,8 @@ fn load(mut block: Value) -> Result<Config, ConfigError> {
     keys.insert("drain_timeout".to_owned(), "1ms".into());
     keys.insert("instance_idle_timeout".to_owned(), "1h".into());
     // It makes any block a front door.
-    keys.entry("middlewares").or_insert(json!({ "unused": { "max_body_bytes": 1 } }));
+    keys.entry("middlewares")
+        .or_insert(json!({ "unused": { "max_body_bytes": 1 } }));
     let split = Settings::split(&block).unwrap();
     let balancer = LoadBalancer::parse(&split.rest).unwrap();
     Config::load(split.front_door.unwrap(), balancer, Instance::default())
@@ -156,10 +182,17 @@ fn load(mut block: Value) -> Result<Config, ConfigError> {
 fn answer(feed: &Feed, catalog: &[CheckServiceNode]) -> Option<()> {
     let source = feed.source();
     let rows = Vec::from_iter(catalog.iter().filter(|row| {
-        let has = |tag| row.service.tags.iter().flatten().any(|present| present == tag);
+        let has = |tag| {
+            row.service
+                .tags
+                .iter()
+                .flatten()
+                .any(|present| present == tag)
+        };
         row.service.service == source.service && source.tags.iter().all(has)
     }));
-    feed.set_rows(rows.into_iter().cloned().collect(), &BTreeSet::new()).then_some(())
+    feed.set_rows(rows.into_iter().cloned().collect(), &BTreeSet::new())
+        .then_some(())
 }
 
 const TIME_MAX: Duration = Duration::from_secs(60);

@@ -29,7 +29,10 @@ impl Ca {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let root = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        let ca = Ca { root, directory: tempfile::tempdir().unwrap() };
+        let ca = Ca {
+            root,
+            directory: tempfile::tempdir().unwrap(),
+        };
         fs::write(ca.file(), ca.root.pem()).unwrap();
         for (position, host) in hosts.iter().enumerate() {
             let (certificate, key) = ca.sign(host);
@@ -49,7 +52,9 @@ impl Ca {
 
     pub fn key(&self, name: &str) -> Arc<CertifiedKey> {
         let (certificate, key) = self.sign(name);
-        certified(&(vec![certificate.der().clone()], key.into())).unwrap().into()
+        certified(&(vec![certificate.der().clone()], key.into()))
+            .unwrap()
+            .into()
     }
 
     /// A certificate that expires this long from now, or up to a second later.
@@ -59,7 +64,9 @@ impl Ca {
         params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_millis(wall_ms()) + life;
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.root).unwrap();
-        certified(&(vec![certificate.der().clone()], key.into())).unwrap().into()
+        certified(&(vec![certificate.der().clone()], key.into()))
+            .unwrap()
+            .into()
     }
 
     pub fn client(&self, own: Option<Arc<CertifiedKey>>) -> Arc<ClientConfig> {
@@ -88,7 +95,10 @@ impl Ca {
 
 pub fn acceptor_with(key: Arc<CertifiedKey>) -> TlsAcceptor {
     let builder = ServerConfig::builder_with_provider(provider());
-    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let builder = builder
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)))).into()
 }
 
@@ -98,7 +108,9 @@ pub async fn shake(
     name: &'static str,
 ) -> std::io::Result<TlsStream<TcpStream>> {
     let stream = TcpStream::connect(address).await?;
-    TlsConnector::from(config.clone()).connect(name.try_into().unwrap(), stream).await
+    TlsConnector::from(config.clone())
+        .connect(name.try_into().unwrap(), stream)
+        .await
 }
 
 /// Sends a request, and leaves the connection open. Each header ends with CRLF.
@@ -116,14 +128,18 @@ pub async fn ask(
 
 /// True if the connection ends without a response.
 pub async fn is_refused(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> bool {
-    let sent = stream.write_all(b"GET / HTTP/1.1\r\nhost: a.test\r\n\r\n").await;
+    let sent = stream
+        .write_all(b"GET / HTTP/1.1\r\nhost: a.test\r\n\r\n")
+        .await;
     sent.is_err() || timeout(TIME_MAX, stream.read_u8()).await.unwrap().is_err()
 }
 
 impl Front {
     /// Opens a further listener.
     pub fn open(&self, name: &str) -> Proxy {
-        let rules = self.edge.rules(self.edge.table().settings().listener(name).unwrap());
+        let rules = self
+            .edge
+            .rules(self.edge.table().settings().listener(name).unwrap());
         Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap()
     }
 }

@@ -15,12 +15,18 @@ use super::*;
 
 #[tokio::test]
 async fn requests_get_via_and_a_loop_ends() {
-    let (front, web) = (Front::start(json!({ "service": "web" })), Echo::start("web-1").await);
+    let (front, web) = (
+        Front::start(json!({ "service": "web" })),
+        Echo::start("web-1").await,
+    );
     let mut row = web.row("web", &[]);
     let feed = front.feed(std::slice::from_ref(&row)).await.pop().unwrap();
     let reply = front.get("a/", "").await;
     assert!(reply.received("via").unwrap().starts_with("1.1 tribune-"));
-    assert_eq!(reply.received("forwarded"), Some("for=127.0.0.1;proto=http;host=\"a\""));
+    assert_eq!(
+        reply.received("forwarded"),
+        Some("for=127.0.0.1;proto=http;host=\"a\"")
+    );
     let last = front.send("OPTIONS", "a/", "max-forwards: 0", "").await;
     assert_eq!((last.status, last.header("x-instance")), (200, None));
     assert_eq!(front.get("a b/", "").await.status, 400);
@@ -43,14 +49,24 @@ async fn the_host_names_the_service_for_a_star() {
     assert_eq!(names, ["open"]);
     assert_eq!(front.get("example.org/", "").await.status, 404);
     let status = front.edge.status(front.proxy.address());
-    let services = status.iter().map(|service| (&*service.service, &*service.filter));
+    let services = status
+        .iter()
+        .map(|service| (&*service.service, &*service.filter));
     assert_eq!(Vec::from_iter(services), [("web", "a in b")]);
 }
 
 #[tokio::test]
 async fn a_question_about_a_star_reads_the_instances_before_any_request() {
-    let (front, web) = (Front::start(json!({ "service": "*" })), Echo::start("web-1").await);
-    let count = |service| front.edge.named_instances(service).map(|instances| instances.len());
+    let (front, web) = (
+        Front::start(json!({ "service": "*" })),
+        Echo::start("web-1").await,
+    );
+    let count = |service| {
+        front
+            .edge
+            .named_instances(service)
+            .map(|instances| instances.len())
+    };
     assert_eq!(count("web"), None);
     let _feeds = front.feed(&[web.row("web", &[])]).await;
     assert_eq!(count("web"), Some(1));
@@ -61,7 +77,9 @@ async fn the_policy_to_hash_chooses_the_instance() {
     let front =
         Front::start(json!({ "service": "web", "policy": "hash", "hash_on": "header:x-id" }));
     let (one, two) = (Echo::start("one").await, Echo::start("two").await);
-    front.feed(&[one.row("web", &[]), two.row("web", &[])]).await;
+    front
+        .feed(&[one.row("web", &[]), two.row("web", &[])])
+        .await;
     let mut all = BTreeSet::new();
     for id in 0..8 {
         all.insert(front.instances("a/", &format!("x-id: {id}"), 2).await);
@@ -72,10 +90,14 @@ async fn the_policy_to_hash_chooses_the_instance() {
 #[tokio::test]
 async fn a_websocket_outlasts_its_route_and_counts_as_in_flight() {
     let (front, _web) = Front::with_route(json!({ "max_in_flight": 1 })).await;
-    let mut stream = front.begin("GET", "a/", "connection: upgrade\nupgrade: websocket").await;
+    let mut stream = front
+        .begin("GET", "a/", "connection: upgrade\nupgrade: websocket")
+        .await;
     assert_eq!(Reply::read(&mut stream).await.status, 101);
     assert_eq!(front.get("a/", "").await.status, 429);
-    front.edge.change(load(json!({ "service": "other" })).unwrap());
+    front
+        .edge
+        .change(load(json!({ "service": "other" })).unwrap());
     stream.write_u8(7).await.unwrap();
     assert_eq!(stream.read_u8().await.unwrap(), 7);
 }
@@ -89,10 +111,14 @@ async fn grpc_and_h2c_reach_the_instance_with_http2() {
     let front = Front::start(json!({ "routes": routes }));
     let web = Echo::speaking("web-1", Speaks::Http2).await;
     front.feed(&[web.row("web", &[])]).await;
-    assert_eq!(front.get("a/h2c", "").await.line(), format!("GET http://{}/h2c", web.address));
+    assert_eq!(
+        front.get("a/h2c", "").await.line(),
+        format!("GET http://{}/h2c", web.address)
+    );
     let stream = TokioIo::new(TcpStream::connect(front.proxy.address()).await.unwrap());
-    let (mut client, connection) =
-        hyper::client::conn::http2::handshake(BoxingExecutor, stream).await.unwrap();
+    let (mut client, connection) = hyper::client::conn::http2::handshake(BoxingExecutor, stream)
+        .await
+        .unwrap();
     spawn(boxed(async { drop(connection.await) }));
     for (body, status) in [("call", 200), ("too long", 413)] {
         let call =
@@ -108,8 +134,13 @@ async fn a_route_that_skips_verification_shares_no_connection_with_one_that_veri
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
     let server =
         ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-    let server = server.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
-    let server = server.with_single_cert(vec![made.cert.der().clone()], key.into()).unwrap();
+    let server = server
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
+    let server = server
+        .with_single_cert(vec![made.cert.der().clone()], key.into())
+        .unwrap();
     let web = Echo::speaking("web-1", Speaks::Tls(Arc::new(server).into())).await;
     let ca = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&ca, made.cert.pem()).unwrap();
@@ -124,5 +155,11 @@ async fn a_route_that_skips_verification_shares_no_connection_with_one_that_veri
     front.feed(&[web.row("web", &[])]).await;
     assert_eq!(front.get("a/", "").await.status, 200);
     front.edge.change(load(block("other.test")).unwrap());
-    assert_eq!([front.get("a/lax", "").await.status, front.get("a/", "").await.status], [200, 503]);
+    assert_eq!(
+        [
+            front.get("a/lax", "").await.status,
+            front.get("a/", "").await.status
+        ],
+        [200, 503]
+    );
 }

@@ -25,16 +25,32 @@ async fn the_redirect_to_https_comes_after_challenges_and_before_routes() {
     }));
     front.edge.set_challenges(Some(Arc::new(OneToken)));
     let reply = front.get("a.test:80/x?q", "").await;
-    assert_eq!((reply.status, reply.header("location")), (301, Some("https://a.test:8443/x?q")));
+    assert_eq!(
+        (reply.status, reply.header("location")),
+        (301, Some("https://a.test:8443/x?q"))
+    );
     assert_eq!(front.send("POST", "a.test/", "", "").await.status, 308);
-    let reply = front.get("a.test/.well-known/acme-challenge/known", "").await;
+    let reply = front
+        .get("a.test/.well-known/acme-challenge/known", "")
+        .await;
     assert_eq!((reply.status, &*reply.body), (200, "known.key"));
-    assert_eq!(front.get("a.test/.well-known/acme-challenge/other", "").await.body, "hello");
-    for url in ["a.test/.well-known/acme-challenge/../../x", "b.test/.well-known/acme-challenge/x"]
-    {
+    assert_eq!(
+        front
+            .get("a.test/.well-known/acme-challenge/other", "")
+            .await
+            .body,
+        "hello"
+    );
+    for url in [
+        "a.test/.well-known/acme-challenge/../../x",
+        "b.test/.well-known/acme-challenge/x",
+    ] {
         assert_eq!(front.get(url, "").await.status, 301, "{url}");
     }
-    assert_eq!(front.get("a.test/", "x-forwarded-proto: https").await.body, "hello");
+    assert_eq!(
+        front.get("a.test/", "x-forwarded-proto: https").await.body,
+        "hello"
+    );
 }
 
 #[tokio::test]
@@ -45,12 +61,34 @@ async fn a_route_rewrites_the_path_and_the_headers() {
         "response_headers": { "add": { "X-Frame-Options": "DENY" }, "remove": ["Server"] },
     }))
     .await;
-    let reply = front.get("a/x/../api/users?q=1", "x-role: admin\nx_role: admin\nx-debug: 1").await;
+    let reply = front
+        .get(
+            "a/x/../api/users?q=1",
+            "x-role: admin\nx_role: admin\nx-debug: 1",
+        )
+        .await;
     assert_eq!(reply.line(), "GET /v2/users?q=1");
-    let names = ["host", "x-forwarded-host", "x-forwarded-prefix", "x-role", "x_role", "x-debug"];
-    let expected = [Some("inner"), Some("a"), Some("/api"), Some("guest"), None, None];
+    let names = [
+        "host",
+        "x-forwarded-host",
+        "x-forwarded-prefix",
+        "x-role",
+        "x_role",
+        "x-debug",
+    ];
+    let expected = [
+        Some("inner"),
+        Some("a"),
+        Some("/api"),
+        Some("guest"),
+        None,
+        None,
+    ];
     assert_eq!(names.map(|name| reply.received(name)), expected);
-    assert_eq!([reply.header("x-frame-options"), reply.header("server")], [Some("DENY"), None]);
+    assert_eq!(
+        [reply.header("x-frame-options"), reply.header("server")],
+        [Some("DENY"), None]
+    );
     assert_eq!(front.get("a/other", "").await.status, 404);
     assert_eq!(front.get("a/api/..%2f..%2fadmin", "").await.status, 400);
 }
@@ -66,7 +104,10 @@ async fn a_refusal_gets_the_response_headers_of_the_steps_before_it() {
     }));
     let reply = front.get("a/", "").await;
     assert_eq!(reply.status, 403);
-    assert_eq!([reply.header("x-early"), reply.header("x-late")], [Some("1"), None]);
+    assert_eq!(
+        [reply.header("x-early"), reply.header("x-late")],
+        [Some("1"), None]
+    );
 }
 
 #[tokio::test]
@@ -74,12 +115,20 @@ async fn lists_of_addresses_believe_only_trusted_proxies() {
     let routes =
         json!([{ "allow": ["10.0.0.0/8"], "deny": ["10.9.0.0/16"], "respond": { "status": 200 } }]);
     let direct = Front::start(json!({ "routes": routes }));
-    assert_eq!(direct.get("a/", "x-forwarded-for: 10.0.0.1").await.status, 403);
+    assert_eq!(
+        direct.get("a/", "x-forwarded-for: 10.0.0.1").await.status,
+        403
+    );
     let behind = Front::start(json!({ "routes": routes, "trusted_proxies": ["127.0.0.1"] }));
-    for (clients, status) in
-        [("10.0.0.1", 200), ("10.9.0.1", 403), ("10.0.0.1, 192.0.2.1", 403), ("nobody", 403)]
-    {
-        let reply = behind.get("a/", &format!("x-forwarded-for: {clients}")).await;
+    for (clients, status) in [
+        ("10.0.0.1", 200),
+        ("10.9.0.1", 403),
+        ("10.0.0.1, 192.0.2.1", 403),
+        ("nobody", 403),
+    ] {
+        let reply = behind
+            .get("a/", &format!("x-forwarded-for: {clients}"))
+            .await;
         assert_eq!(reply.status, status, "{clients}");
     }
 }
@@ -98,7 +147,10 @@ async fn a_rate_limit_says_when_to_return_and_survives_a_change_of_its_route() {
     assert_eq!(front.get("a/", "x-key: two").await.body, "new");
     let reply = front.get("a/", "x-key: one").await;
     let seconds: u64 = reply.header("retry-after").unwrap().parse().unwrap();
-    assert!(reply.status == 429 && (1..=3600).contains(&seconds), "{reply:?}");
+    assert!(
+        reply.status == 429 && (1..=3600).contains(&seconds),
+        "{reply:?}"
+    );
 }
 
 #[tokio::test]
@@ -118,16 +170,28 @@ async fn a_body_is_limited_whether_or_not_it_has_a_length() {
     let (front, web) = Front::with_route(json!({ "max_body_bytes": 20_000 })).await;
     let chunked = async |bytes: usize| {
         let body = format!("{bytes:x}\r\n{}\r\n0\r\n\r\n", "x".repeat(bytes));
-        front.send("POST", "a/", "transfer-encoding: chunked", &body).await.status
+        front
+            .send("POST", "a/", "transfer-encoding: chunked", &body)
+            .await
+            .status
     };
-    assert_eq!(front.send("POST", "a/", "content-length: 20001", "").await.status, 413);
+    assert_eq!(
+        front
+            .send("POST", "a/", "content-length: 20001", "")
+            .await
+            .status,
+        413
+    );
     assert_eq!(web.connections(), 0);
     assert_eq!([chunked(20_000).await, chunked(20_001).await], [200, 413]);
     // The instance has begun to read this one.
     let headers = "transfer-encoding: chunked\nexpect: 100-continue";
     let mut stream = front.begin("POST", "a/", headers).await;
     assert_eq!(Reply::read(&mut stream).await.status, 100);
-    stream.write_all(format!("5000\r\n{}\r\n", "x".repeat(0x5000)).as_bytes()).await.unwrap();
+    stream
+        .write_all(format!("5000\r\n{}\r\n", "x".repeat(0x5000)).as_bytes())
+        .await
+        .unwrap();
     assert_eq!(Reply::read(&mut stream).await.status, 413);
     let status = front.edge.status(front.proxy.address());
     assert_eq!(status.first().unwrap().instances.first().unwrap().errors, 0);
@@ -150,9 +214,13 @@ async fn limits_keep_their_counts_when_their_routes_move() {
     let web = Echo::start("web-1").await;
     let _feeds = front.feed(&[web.row("web", &[])]).await;
     assert_eq!(front.get("a/", "").await.status, 200);
-    let mut open = front.begin("POST", "b/", "content-length: 1\nexpect: 100-continue").await;
+    let mut open = front
+        .begin("POST", "b/", "content-length: 1\nexpect: 100-continue")
+        .await;
     assert_eq!(Reply::read(&mut open).await.status, 100);
-    front.edge.change(load(json!({ "routes": [limited("c"), limited("a"), busy] })).unwrap());
+    front
+        .edge
+        .change(load(json!({ "routes": [limited("c"), limited("a"), busy] })).unwrap());
     for (url, status) in [("a/", 429), ("b/", 429), ("c/", 200)] {
         assert_eq!(front.get(url, "").await.status, status, "{url}");
     }
@@ -164,7 +232,10 @@ async fn forwarded_never_contradicts_a_header_that_a_route_sets() {
     let (front, _web) = Front::with_route(json!({ "request_headers": edits })).await;
     let reply = front.get("a/", "").await;
     assert_eq!(
-        [reply.received("x-forwarded-proto"), reply.received("forwarded")],
+        [
+            reply.received("x-forwarded-proto"),
+            reply.received("forwarded")
+        ],
         [Some("https"), None]
     );
 }
@@ -173,13 +244,23 @@ async fn forwarded_never_contradicts_a_header_that_a_route_sets() {
 async fn behind_a_proxy_that_ends_tls_a_tag_does_not_redirect_and_names_the_port() {
     let front = Front::start(json!({ "routes_from_tags": true, "trusted_proxies": ["127.0.0.1"] }));
     let web = Echo::start("web-1").await;
-    let tags = ["urlprefix-r/", "urlprefix-r:80/ redirect=301,https://$host$path"];
+    let tags = [
+        "urlprefix-r/",
+        "urlprefix-r:80/ redirect=301,https://$host$path",
+    ];
     front.register("web", &[web.row("web", &tags)]);
     assert_eq!(front.get("r/a", "").await.status, 301);
-    for (url, more, port) in
-        [("r/a", "", "443"), ("r:81/a", "", "81"), ("r/a", "x-forwarded-port: 82", "82")]
-    {
-        let reply = front.get(url, &format!("x-forwarded-proto: https\n{more}")).await;
-        assert_eq!((reply.status, reply.received("x-forwarded-port")), (200, Some(port)));
+    for (url, more, port) in [
+        ("r/a", "", "443"),
+        ("r:81/a", "", "81"),
+        ("r/a", "x-forwarded-port: 82", "82"),
+    ] {
+        let reply = front
+            .get(url, &format!("x-forwarded-proto: https\n{more}"))
+            .await;
+        assert_eq!(
+            (reply.status, reply.received("x-forwarded-port")),
+            (200, Some(port))
+        );
     }
 }

@@ -2,7 +2,10 @@
 
 use super::*;
 
-const ROUTER: [&str; 2] = ["traefik.enable=true", "traefik.http.routers.r.rule=Host(`a`)"];
+const ROUTER: [&str; 2] = [
+    "traefik.enable=true",
+    "traefik.http.routers.r.rule=Host(`a`)",
+];
 
 #[tokio::test]
 async fn an_instance_gets_requests_only_while_its_tags_can_be_followed() {
@@ -10,7 +13,10 @@ async fn an_instance_gets_requests_only_while_its_tags_can_be_followed() {
     let old = Echo::start("old").await;
     let new = Echo::start("new").await;
     let borrowing = [ROUTER[0], ROUTER[1], "traefik.http.routers.r.middlewares=m"];
-    front.register("web", &[new.row("web", &borrowing), old.row("web", &ROUTER)]);
+    front.register(
+        "web",
+        &[new.row("web", &borrowing), old.row("web", &ROUTER)],
+    );
     assert_eq!(front.instances("a/", "", 6).await, ["old"]);
 
     let middleware = "traefik.http.middlewares.m.addprefix.prefix=/v2";
@@ -43,8 +49,18 @@ async fn the_lists_of_a_fabio_tag_test_the_peer_and_every_forwarded_address() {
     for (front, list, sent, status) in [
         (&direct, private, "10.0.0.1, unknown", 200),
         (&direct, private, "192.0.2.1, 10.0.0.1", 403),
-        (&direct, private, "10.0.0.1\nx-forwarded-for: [2001:db8::1]:80", 403),
-        (&direct, private, "192.0.2.1\nconnection: x-forwarded-for", 403),
+        (
+            &direct,
+            private,
+            "10.0.0.1\nx-forwarded-for: [2001:db8::1]:80",
+            403,
+        ),
+        (
+            &direct,
+            private,
+            "192.0.2.1\nconnection: x-forwarded-for",
+            403,
+        ),
         (&direct, "allow=ip:10.0.0.0/8", "10.0.0.1", 403),
         (&direct, "deny=ip:192.0.2.0/24", "10.0.0.1", 200),
         (&direct, "deny=ip:192.0.2.0/24", "::ffff:192.0.2.1", 403),

@@ -70,7 +70,10 @@ enum Rejection {
 
 impl PortAdmission {
     pub fn new(port: Port) -> PortAdmission {
-        PortAdmission { port: Arc::new(port), warned_at_s: AtomicI64::new(0) }
+        PortAdmission {
+            port: Arc::new(port),
+            warned_at_s: AtomicI64::new(0),
+        }
     }
 
     fn log(&self, peer: SocketAddr, why: &Rejection) {
@@ -97,7 +100,11 @@ impl PortAdmission {
 impl Admission for PortAdmission {
     fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>> {
         Box::pin(async move {
-            let Arrival { socket, addresses, handshake_time_max } = arrival;
+            let Arrival {
+                socket,
+                addresses,
+                handshake_time_max,
+            } = arrival;
             let newcomer = Newcomer {
                 port: &self.port,
                 opening: Opening::new(socket),
@@ -106,7 +113,9 @@ impl Admission for PortAdmission {
             };
             let admitted = timeout(handshake_time_max, newcomer.admit()).await;
             let admitted = admitted.unwrap_or(Err(Rejection::Late));
-            admitted.inspect_err(|why| self.log(addresses.client, why)).ok()
+            admitted
+                .inspect_err(|why| self.log(addresses.client, why))
+                .ok()
         })
     }
 }
@@ -114,7 +123,11 @@ impl Admission for PortAdmission {
 impl Newcomer<'_> {
     async fn admit(mut self) -> Result<Admitted, Rejection> {
         if self.is_from_proxy() {
-            self.addresses = self.opening.read_proxy_header().await?.unwrap_or(self.addresses);
+            self.addresses = self
+                .opening
+                .read_proxy_header()
+                .await?
+                .unwrap_or(self.addresses);
         }
         let listener = &self.port.listener;
         if listener.has_tls {
@@ -124,13 +137,22 @@ impl Newcomer<'_> {
             Box::pin(self.admit_by_first_byte()).await
         } else {
             let session = HttpSession::open(self.port.clone(), self.addresses, None);
-            Ok(Admitted::plain(self.opening.into_socket(), self.addresses, session))
+            Ok(Admitted::plain(
+                self.opening.into_socket(),
+                self.addresses,
+                session,
+            ))
         }
     }
 
     fn is_from_proxy(&self) -> bool {
         let (routing, peer) = (self.port.shared.routing.load(), self.addresses.client.ip());
-        routing.config.settings.proxy_protocol_from.iter().any(|network| network.contains(&peer))
+        routing
+            .config
+            .settings
+            .proxy_protocol_from
+            .iter()
+            .any(|network| network.contains(&peer))
     }
 
     /// On a TCP listener, a client may start with TLS, with something else, or not at all.
@@ -138,12 +160,25 @@ impl Newcomer<'_> {
         let plain = self.find_route(None).await;
         let name = &self.port.listener.name;
         let expects_tls = match plain {
-            Some(_) => self.port.shared.routing.load().table.has_own_tls_routes(name),
+            Some(_) => self
+                .port
+                .shared
+                .routing
+                .load()
+                .table
+                .has_own_tls_routes(name),
             None => self.port.shared.routing.load().table.has_tls_routes(name),
         };
         if expects_tls {
-            let wait_max = if plain.is_some() { FIRST_BYTE_TIME_MAX } else { Duration::MAX };
-            if timeout(wait_max, self.opening.starts_with_tls()).await.unwrap_or(Ok(false))? {
+            let wait_max = if plain.is_some() {
+                FIRST_BYTE_TIME_MAX
+            } else {
+                Duration::MAX
+            };
+            if timeout(wait_max, self.opening.starts_with_tls())
+                .await
+                .unwrap_or(Ok(false))?
+            {
                 return self.admit_with_tls(plain).await;
             }
             // The instance of a plain route gives its own answer.
@@ -167,11 +202,19 @@ impl Newcomer<'_> {
             (Err(error), _) => return Err(error.into()),
         };
         if let Some(answer) = self.challenge_answer(&hello.accepted.client_hello()) {
-            let mut stream = self.opening.decrypt(hello, challenge_config(answer)?.into()).await?;
+            let mut stream = self
+                .opening
+                .decrypt(hello, challenge_config(answer)?.into())
+                .await?;
             stream.shutdown().await?;
             return Err(Rejection::Challenge);
         }
-        let name = hello.accepted.client_hello().server_name().unwrap_or_default().to_owned();
+        let name = hello
+            .accepted
+            .client_hello()
+            .server_name()
+            .unwrap_or_default()
+            .to_owned();
         let listener = &self.port.listener;
         let is_decrypted = |transport| {
             transport == Transport::TlsTerminated || transport == Transport::Tcp && listener.has_tls
@@ -192,14 +235,23 @@ impl Newcomer<'_> {
 
     fn challenge_answer(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         hello.alpn()?.find(|protocol| *protocol == ACME_PROTOCOL)?;
-        self.port.shared.certificates.challenge_certificate(hello.server_name()?)
+        self.port
+            .shared
+            .certificates
+            .challenge_certificate(hello.server_name()?)
     }
 
     /// The TCP route. Until all tags are read, only a route of the settings is sure to be right.
     async fn find_route(&self, server_name: Option<&str>) -> Option<Arc<Entry>> {
-        let Port { shared, listener, .. } = &**self.port;
+        let Port {
+            shared, listener, ..
+        } = &**self.port;
         let client = self.addresses.client.ip();
-        let connection = Connection { listener: &listener.name, server_name, client };
+        let connection = Connection {
+            listener: &listener.name,
+            server_name,
+            client,
+        };
         let find = || shared.routing.load().table.lookup_tcp(connection).cloned();
         if shared.is_complete() {
             return find();
@@ -215,8 +267,17 @@ impl Newcomer<'_> {
     }
 
     fn pass_through(self, entry: Arc<Entry>) -> Admitted {
-        let Newcomer { port, opening, addresses, .. } = self;
-        let session = Rc::new(TcpSession { port: port.clone(), entry, addresses });
+        let Newcomer {
+            port,
+            opening,
+            addresses,
+            ..
+        } = self;
+        let session = Rc::new(TcpSession {
+            port: port.clone(),
+            entry,
+            addresses,
+        });
         Admitted::plain(opening.into_socket(), addresses, session)
     }
 
@@ -227,7 +288,12 @@ impl Newcomer<'_> {
         server_name: &str,
         entry: Option<Arc<Entry>>,
     ) -> Result<Admitted, Rejection> {
-        let Newcomer { port, opening, addresses, .. } = self;
+        let Newcomer {
+            port,
+            opening,
+            addresses,
+            ..
+        } = self;
         port.shared.certificates.wait_for_issuer(server_name).await;
         let routing = port.shared.routing.load_full();
         let tls = routing.tls.as_ref().ok_or(Rejection::NoCertificate)?;
@@ -236,7 +302,11 @@ impl Newcomer<'_> {
             None => routing.table.asks_client_certificate(server_name),
         });
         let configs = asking.map_or(&tls.open, |(_, configs)| configs);
-        let config = if entry.is_some() { &configs.tcp } else { &configs.http };
+        let config = if entry.is_some() {
+            &configs.tcp
+        } else {
+            &configs.http
+        };
         let mut stream = opening.decrypt(hello, config.clone()).await?;
         let handshake = Handshake::of(stream.get_ref().1, asking.map(|(cas, _)| cas));
         let is_authenticated = handshake.subject(&routing).is_some();
@@ -246,7 +316,11 @@ impl Newcomer<'_> {
                 stream.shutdown().await?;
                 return Err(Rejection::NoClientCertificate);
             }
-            Some(entry) => Rc::new(TcpSession { port: port.clone(), entry, addresses }),
+            Some(entry) => Rc::new(TcpSession {
+                port: port.clone(),
+                entry,
+                addresses,
+            }),
         };
         if !is_authenticated {
             return Ok(Admitted::decrypted(stream, addresses, session));

@@ -41,7 +41,11 @@ impl ClientCertificate {
         let mut verdict = self.verdict.borrow_mut();
         if !Arc::ptr_eq(&verdict.0, cas) {
             let (leaf, others) = self.chain.split_first()?;
-            *verdict = (cas.clone(), cas.verify_client_cert(leaf, others, UnixTime::now()).is_ok());
+            *verdict = (
+                cas.clone(),
+                cas.verify_client_cert(leaf, others, UnixTime::now())
+                    .is_ok(),
+            );
         }
         (verdict.1 && now_s <= self.not_after_s).then_some(&self.subject)
     }

@@ -19,11 +19,16 @@ pub fn lifetime_until_expiry(peer_chain: &[CertificateDer<'static>]) -> Lifetime
 }
 
 fn lifetime_at(peer_chain: &[CertificateDer<'static>], now_ms: u64) -> Lifetime {
-    let leaf = peer_chain.first().and_then(|leaf| CertificateInfo::parse(leaf));
+    let leaf = peer_chain
+        .first()
+        .and_then(|leaf| CertificateInfo::parse(leaf));
     // A certificate that cannot be read counts as expired.
     let time_left = leaf.map_or(Duration::ZERO, |leaf| validity_left(&leaf, now_ms));
     let use_time = (time_left / 2).max(USE_TIME_MIN);
-    Lifetime { retirement: Box::pin(sleep(use_time)), end: Box::pin(sleep(time_left)) }
+    Lifetime {
+        retirement: Box::pin(sleep(use_time)),
+        end: Box::pin(sleep(time_left)),
+    }
 }
 
 /// A certificate is valid up to the end of its last second.

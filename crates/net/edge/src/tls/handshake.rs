@@ -44,7 +44,12 @@ impl Handshake {
         let is_other = !self.server_name.is_empty()
             && !host::name(&self.server_name).eq_ignore_ascii_case(name);
         match is_other
-            && table.lookup_tcp(Connection { server_name: Some(name), ..wanted }).is_some()
+            && table
+                .lookup_tcp(Connection {
+                    server_name: Some(name),
+                    ..wanted
+                })
+                .is_some()
         {
             true => Err(misdirected()),
             false => Ok(()),
@@ -77,7 +82,10 @@ pub(crate) fn check_client(
     match handshake {
         // The handshake of a new connection will ask.
         Some(made) if !made.was_asked && !made.server_name.is_empty() => Err(misdirected()),
-        _ => Err(Refusal::new(StatusCode::FORBIDDEN, "this route needs a client certificate")),
+        _ => Err(Refusal::new(
+            StatusCode::FORBIDDEN,
+            "this route needs a client certificate",
+        )),
     }
 }
 
@@ -87,5 +95,8 @@ pub(super) fn needs_certificate(routing: &Routing, route: &Route) -> bool {
 
 /// Source: RFC 9110, section 15.5.20.
 fn misdirected() -> Refusal {
-    Refusal::new(StatusCode::MISDIRECTED_REQUEST, "this host needs a new connection")
+    Refusal::new(
+        StatusCode::MISDIRECTED_REQUEST,
+        "this host needs a new connection",
+    )
 }

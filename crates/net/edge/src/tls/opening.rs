@@ -38,7 +38,10 @@ pub(super) enum OpeningError {
 
 impl Opening {
     pub fn new(socket: Socket) -> Opening {
-        Opening { socket, received: Vec::new() }
+        Opening {
+            socket,
+            received: Vec::new(),
+        }
     }
 
     /// None if the proxy names no client.

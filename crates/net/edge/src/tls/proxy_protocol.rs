@@ -48,20 +48,35 @@ pub(crate) fn writer(version: ProxyProtocol) -> fn(Addresses) -> Vec<u8> {
 }
 
 fn parse_v1(received: &[u8]) -> Result<Option<Header>, HeaderError> {
-    let Some(end) = received.iter().take(V1_BYTES_MAX).position(|byte| *byte == b'\n') else {
-        return if received.len() < V1_BYTES_MAX { Ok(None) } else { Err(HeaderError::TooLong) };
+    let Some(end) = received
+        .iter()
+        .take(V1_BYTES_MAX)
+        .position(|byte| *byte == b'\n')
+    else {
+        return if received.len() < V1_BYTES_MAX {
+            Ok(None)
+        } else {
+            Err(HeaderError::TooLong)
+        };
     };
-    let line = received.get(SIGNATURE_V1.len()..end).and_then(|line| line.strip_suffix(b"\r"));
+    let line = received
+        .get(SIGNATURE_V1.len()..end)
+        .and_then(|line| line.strip_suffix(b"\r"));
     let addresses = match line.ok_or(HeaderError::Malformed)? {
         line if line.starts_with(b"UNKNOWN") => None,
         line => Some(addresses_v1(line).ok_or(HeaderError::Malformed)?),
     };
-    Ok(Some(Header { addresses, bytes: end + 1 }))
+    Ok(Some(Header {
+        addresses,
+        bytes: end + 1,
+    }))
 }
 
 fn addresses_v1(line: &[u8]) -> Option<Addresses> {
     let words = Vec::from_iter(str::from_utf8(line).ok()?.split(' '));
-    let [family, client, local, client_port, local_port] = *words.as_slice() else { return None };
+    let [family, client, local, client_port, local_port] = *words.as_slice() else {
+        return None;
+    };
     let address = |ip: &str, port: &str| {
         let ip = match family {
             "TCP4" => IpAddr::V4(ip.parse().ok()?),
@@ -69,9 +84,15 @@ fn addresses_v1(line: &[u8]) -> Option<Addresses> {
             _ => return None,
         };
         let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
-        Some(SocketAddr::new(ip, port.parse().ok().filter(|_| is_number)?))
+        Some(SocketAddr::new(
+            ip,
+            port.parse().ok().filter(|_| is_number)?,
+        ))
     };
-    Some(Addresses { client: address(client, client_port)?, local: address(local, local_port)? })
+    Some(Addresses {
+        client: address(client, client_port)?,
+        local: address(local, local_port)?,
+    })
 }
 
 /// Takes what follows the signature. The fields after the addresses (TLVs) are skipped.
@@ -87,7 +108,9 @@ fn parse_v2(received: &[u8]) -> Result<Option<Header>, HeaderError> {
     if bytes > V2_BYTES_MAX {
         return Err(HeaderError::TooLong);
     }
-    let Some(body) = rest.get(..body_bytes) else { return Ok(None) };
+    let Some(body) = rest.get(..body_bytes) else {
+        return Ok(None);
+    };
     let addresses = match family {
         _ if command == COMMAND_LOCAL => None,
         TCP_IPV4 => Some(addresses_v2::<4>(body).ok_or(HeaderError::Malformed)?),
@@ -127,10 +150,20 @@ fn write_v2(Addresses { client, local }: Addresses) -> Vec<u8> {
         (IpAddr::V4(client), IpAddr::V4(local)) => {
             (TCP_IPV4, 12, [client.octets(), local.octets()].concat())
         }
-        (client, local) => (TCP_IPV6, 36, [client, local].map(|ip| as_ipv6(ip).octets()).concat()),
+        (client, local) => (
+            TCP_IPV6,
+            36,
+            [client, local].map(|ip| as_ipv6(ip).octets()).concat(),
+        ),
     };
     let ports = [client.port(), local.port()].map(u16::to_be_bytes);
-    [SIGNATURE_V2, &[COMMAND_PROXY, family, 0, body_bytes], &ips, ports.as_flattened()].concat()
+    [
+        SIGNATURE_V2,
+        &[COMMAND_PROXY, family, 0, body_bytes],
+        &ips,
+        ports.as_flattened(),
+    ]
+    .concat()
 }
 
 /// Both addresses of a header are of one family.
@@ -164,23 +197,47 @@ mod tests {
     /// The client and the rest of the bytes, or the error.
     fn read(bytes: &[u8]) -> Result<(Option<String>, &[u8]), HeaderError> {
         let header = parse(bytes)?.unwrap();
-        Ok((header.addresses.map(|named| named.client.to_string()), &bytes[header.bytes..]))
+        Ok((
+            header.addresses.map(|named| named.client.to_string()),
+            &bytes[header.bytes..],
+        ))
     }
 
     #[test]
     fn version_1_is_read_strictly() {
         let named = |client: &str| Ok((Some(client.to_owned()), &b"GET"[..]));
         for (line, expected) in [
-            ("PROXY TCP4 192.0.2.1 192.0.2.2 5 443\r\nGET", named("192.0.2.1:5")),
-            ("PROXY TCP6 2001:db8::1 ::1 5 443\r\nGET", named("[2001:db8::1]:5")),
-            ("PROXY TCP6 ::ffff:192.0.2.1 ::1 5 443\r\nGET", named("192.0.2.1:5")),
+            (
+                "PROXY TCP4 192.0.2.1 192.0.2.2 5 443\r\nGET",
+                named("192.0.2.1:5"),
+            ),
+            (
+                "PROXY TCP6 2001:db8::1 ::1 5 443\r\nGET",
+                named("[2001:db8::1]:5"),
+            ),
+            (
+                "PROXY TCP6 ::ffff:192.0.2.1 ::1 5 443\r\nGET",
+                named("192.0.2.1:5"),
+            ),
             ("PROXY UNKNOWN whatever\r\nGET", Ok((None, &b"GET"[..]))),
-            ("PROXY TCP4 192.0.2.1 192.0.2.2 5 443\n", Err(HeaderError::Malformed)),
-            ("PROXY TCP4 192.0.2.1 192.0.2.2 +5 443\r\n", Err(HeaderError::Malformed)),
-            ("PROXY TCP4 192.0.2.1 192.0.2.2 5 65536\r\n", Err(HeaderError::Malformed)),
+            (
+                "PROXY TCP4 192.0.2.1 192.0.2.2 5 443\n",
+                Err(HeaderError::Malformed),
+            ),
+            (
+                "PROXY TCP4 192.0.2.1 192.0.2.2 +5 443\r\n",
+                Err(HeaderError::Malformed),
+            ),
+            (
+                "PROXY TCP4 192.0.2.1 192.0.2.2 5 65536\r\n",
+                Err(HeaderError::Malformed),
+            ),
             ("PROXY TCP4 ::1 ::1 5 443\r\n", Err(HeaderError::Malformed)),
             ("PROXY \n", Err(HeaderError::Malformed)),
-            (&format!("PROXY UNKNOWN{:100}\r\n", ""), Err(HeaderError::TooLong)),
+            (
+                &format!("PROXY UNKNOWN{:100}\r\n", ""),
+                Err(HeaderError::TooLong),
+            ),
             ("POST / HTTP/1.1\r\n", Err(HeaderError::Missing)),
         ] {
             assert_eq!(read(line.as_bytes()), expected, "{line:?}");
@@ -202,7 +259,11 @@ mod tests {
             ([0x11, 0x11, 0, 16], Err(HeaderError::Malformed)),
             ([0x21, 0x11, 0x40, 0], Err(HeaderError::TooLong)),
         ] {
-            assert_eq!(read(&[SIGNATURE_V2, &head, &body, b"GET"].concat()), expected, "{head:x?}");
+            assert_eq!(
+                read(&[SIGNATURE_V2, &head, &body, b"GET"].concat()),
+                expected,
+                "{head:x?}"
+            );
         }
     }
 

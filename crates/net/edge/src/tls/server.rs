@@ -72,14 +72,21 @@ impl PreparedTls {
         };
         let mut asking = None;
         if let Some(file) = &settings.client_ca_file {
-            let found = roots(&TlsFiles { ca_file: Some(file.into()), ..TlsFiles::default() })?;
+            let found = roots(&TlsFiles {
+                ca_file: Some(file.into()),
+                ..TlsFiles::default()
+            })?;
             let found = found.filter(|roots| !roots.is_empty());
             let found = found.ok_or_else(|| TlsSetupError::NoClientCa(file.clone()))?;
             let cas = ClientVerifier::new(found, provider().signature_verification_algorithms);
             let cas = Arc::new(cas.with_required(settings.requires_client_certificate));
             asking = Some((cas.clone(), Template::new(Some(cas))?));
         }
-        Ok(Some(PreparedTls { files: files.load()?, open: Template::new(None)?, asking }))
+        Ok(Some(PreparedTls {
+            files: files.load()?,
+            open: Template::new(None)?,
+            asking,
+        }))
     }
 }
 
@@ -90,7 +97,12 @@ impl ServerTls {
         store: &Arc<CertificateStore>,
         earlier: Option<&ServerTls>,
     ) -> Option<Arc<ServerTls>> {
-        let Some(PreparedTls { files, mut open, asking }) = prepared else {
+        let Some(PreparedTls {
+            files,
+            mut open,
+            asking,
+        }) = prepared
+        else {
             store.use_files(LoadedFiles::default());
             return None;
         };
@@ -103,7 +115,10 @@ impl ServerTls {
             same.filter(|(known, _)| known.is_like(&cas))
                 .unwrap_or_else(|| (cas, template.with(store)))
         });
-        Some(Arc::new(ServerTls { open: open.with(store), asking }))
+        Some(Arc::new(ServerTls {
+            open: open.with(store),
+            asking,
+        }))
     }
 }
 
@@ -116,16 +131,26 @@ impl Template {
             None => builder.with_no_client_auth(),
         };
         let config = builder.with_cert_resolver(Arc::<CertificateStore>::default());
-        Ok(Template { config, resumption: Resumption::new()? })
+        Ok(Template {
+            config,
+            resumption: Resumption::new()?,
+        })
     }
 
     fn with(self, store: &Arc<CertificateStore>) -> Configs {
-        let Template { mut config, resumption } = self;
+        let Template {
+            mut config,
+            resumption,
+        } = self;
         config.cert_resolver = store.clone();
         resumption.enable(&mut config);
         let tcp = Arc::new(config.clone());
         config.alpn_protocols = tribune_balancer::proxy::http_protocols();
-        Configs { http: config.into(), tcp, resumption }
+        Configs {
+            http: config.into(),
+            tcp,
+            resumption,
+        }
     }
 }
 

@@ -8,7 +8,9 @@ use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// It has only printable ASCII, and the most specific field first: `CN=ada,O=Example`.
 pub(super) fn text(name: &X509Name<'_>) -> String {
-    let parts = name.iter_rdn().map(|part| Vec::from_iter(part.iter().map(field)).join("+"));
+    let parts = name
+        .iter_rdn()
+        .map(|part| Vec::from_iter(part.iter().map(field)).join("+"));
     let mut parts = Vec::from_iter(parts);
     parts.reverse();
     parts.join(",")
@@ -16,7 +18,10 @@ pub(super) fn text(name: &X509Name<'_>) -> String {
 
 fn field(attribute: &AttributeTypeAndValue<'_>) -> String {
     let id = attribute.attr_type().to_id_string();
-    let name = NAMES.iter().find(|(known, _)| *known == id).map_or(&*id, |(_, name)| name);
+    let name = NAMES
+        .iter()
+        .find(|(known, _)| *known == id)
+        .map_or(&*id, |(_, name)| name);
     let (mut text, value) = (format!("{name}="), attribute.as_slice());
     for (position, &byte) in value.iter().enumerate() {
         let is_at_edge = position == 0 || position + 1 == value.len();
@@ -55,10 +60,17 @@ mod tests {
     fn a_value_cannot_add_a_field_or_a_line() {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::OrganizationName, "A b,CN=admin");
-        params.distinguished_name.push(DnType::CommonName, "#zoë\r\n ");
+        params
+            .distinguished_name
+            .push(DnType::OrganizationName, "A b,CN=admin");
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "#zoë\r\n ");
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate.der()).unwrap();
-        assert_eq!(text(parsed.subject()), r"CN=\23zo\C3\AB\0D\0A\20,O=A b\2CCN\3Dadmin");
+        assert_eq!(
+            text(parsed.subject()),
+            r"CN=\23zo\C3\AB\0D\0A\20,O=A b\2CCN\3Dadmin"
+        );
     }
 }

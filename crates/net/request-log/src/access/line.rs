@@ -39,7 +39,10 @@ impl Line {
             self.time = time.strftime(pattern).to_string();
         }
         self.bytes.clear();
-        let mut out = Output { bytes: &mut self.bytes, format };
+        let mut out = Output {
+            bytes: &mut self.bytes,
+            format,
+        };
         match format {
             Format::Text => out.combined(summary, &self.time),
             Format::Json => out.json(summary, &self.time),
@@ -69,9 +72,9 @@ impl Output<'_> {
         self.number(status_of(summary));
         self.symbol(b' ');
         self.number(summary.sent_bytes);
-        let (referer, user_agent) = summary
-            .request
-            .map_or((&None, &None), |request| (&request.referer, &request.user_agent));
+        let (referer, user_agent) = summary.request.map_or((&None, &None), |request| {
+            (&request.referer, &request.user_agent)
+        });
         self.raw(" \"");
         self.url(referer.as_ref().map_or(b"-", |value| value.as_bytes()));
         self.raw("\" \"");
@@ -101,7 +104,14 @@ impl Output<'_> {
 
     fn named_fields(&mut self, summary: &Summary<'_>) {
         if let Some(request) = summary.request {
-            self.field("scheme", if summary.client.is_tls { b"https" } else { b"http" });
+            self.field(
+                "scheme",
+                if summary.client.is_tls {
+                    b"https"
+                } else {
+                    b"http"
+                },
+            );
             self.field("host", bytes_of(&request.host));
         }
         self.field("route", summary.labels.route.as_bytes());
@@ -191,7 +201,9 @@ impl Output<'_> {
         match self.format {
             Format::Text => text.iter().for_each(|byte| unit((*byte).into(), "\\x", 2)),
             Format::Json => {
-                String::from_utf8_lossy(text).encode_utf16().for_each(|half| unit(half, "\\u", 4));
+                String::from_utf8_lossy(text)
+                    .encode_utf16()
+                    .for_each(|half| unit(half, "\\u", 4));
             }
         }
     }
@@ -231,7 +243,9 @@ impl Output<'_> {
 }
 
 fn status_of(summary: &Summary<'_>) -> u64 {
-    summary.response.map_or(STATUS_CLIENT_LEFT, |(status, _)| status.as_u16().into())
+    summary
+        .response
+        .map_or(STATUS_CLIENT_LEFT, |(status, _)| status.as_u16().into())
 }
 
 fn last_digit(number: u64) -> u8 {

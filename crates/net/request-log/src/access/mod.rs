@@ -32,7 +32,10 @@ impl AccessLog {
     pub fn open(sink: Sink, format: Format) -> Result<AccessLog, SetupError> {
         sink.check()?;
         let shards = std::thread::available_parallelism().map_or(1, usize::from);
-        Ok(AccessLog { writer: LineWriter::start(sink, shards)?, format })
+        Ok(AccessLog {
+            writer: LineWriter::start(sink, shards)?,
+            format,
+        })
     }
 
     pub(crate) fn write(&self, summary: &Summary<'_>) {

@@ -19,14 +19,25 @@ fn head() -> RequestHead {
         .header("authorization", "Bearer s3cret");
     let mut head = request.body(()).unwrap().into_parts().0;
     let head = RequestHead::new(&Recorder::default(), false, &mut head);
-    RequestHead { id: Some(HeaderValue::from_static("id-1")), ..head }
+    RequestHead {
+        id: Some(HeaderValue::from_static("id-1")),
+        ..head
+    }
 }
 
 fn summary(request: Option<&RequestHead>) -> Summary<'_> {
     Summary {
-        client: Client { address: [10, 0, 200, 7].into(), is_trusted: false, is_tls: true },
+        client: Client {
+            address: [10, 0, 200, 7].into(),
+            is_trusted: false,
+            is_tls: true,
+        },
         request,
-        labels: Labels { route: "routes[0]", service: "web", ..Labels::default() },
+        labels: Labels {
+            route: "routes[0]",
+            service: "web",
+            ..Labels::default()
+        },
         end: Duration::from_millis(1_700_000_000_050),
         duration: Duration::from_micros(2_001_007),
         response: Some((StatusCode::OK, Duration::from_micros(420))),
@@ -50,7 +61,13 @@ fn a_text_line_starts_with_the_combined_format() {
         "duration_ms=2001.007 request_id=\"id-1\"\n"
     );
     assert_eq!(line(&summary(Some(&head())), Format::Text), expected);
-    let left = line(&Summary { response: None, ..summary(None) }, Format::Text);
+    let left = line(
+        &Summary {
+            response: None,
+            ..summary(None)
+        },
+        Format::Text,
+    );
     assert!(left.contains(r#"] "-" 499 1234 "-" "-" route="#), "{left}");
 }
 
@@ -71,8 +88,14 @@ fn a_json_line_has_the_same_facts() {
 fn the_cached_time_follows_the_clock_and_the_format() {
     let mut reused = Line::default();
     for (second, format) in [(1, Format::Text), (2, Format::Text), (2, Format::Json)] {
-        let summary = Summary { end: Duration::from_secs(second), ..summary(None) };
-        assert_eq!(reused.format(&summary, format), line(&summary, format).as_bytes());
+        let summary = Summary {
+            end: Duration::from_secs(second),
+            ..summary(None)
+        };
+        assert_eq!(
+            reused.format(&summary, format),
+            line(&summary, format).as_bytes()
+        );
     }
 }
 
@@ -105,9 +128,17 @@ fn a_renamed_file_is_created_again() {
     log.writer.worker.flush();
     let read = |path| std::fs::read_to_string(path).unwrap();
     assert_eq!([read(rotated), read(path)], ["one\n", "two\n"]);
-    for path in [directory.path().join("missing/log"), directory.path().to_owned()] {
-        let error = AccessLog::open(Sink::File(path), Format::Text).err().unwrap();
-        assert!(error.to_string().starts_with("cannot write the access log"), "{error}");
+    for path in [
+        directory.path().join("missing/log"),
+        directory.path().to_owned(),
+    ] {
+        let error = AccessLog::open(Sink::File(path), Format::Text)
+            .err()
+            .unwrap();
+        assert!(
+            error.to_string().starts_with("cannot write the access log"),
+            "{error}"
+        );
     }
 }
 

@@ -59,10 +59,17 @@ impl LineWriter {
             if let Some((lost_lines, error)) = losses.take_report(urgency) {
                 tracing::warn!(path, lost_lines, error, "cannot write the access log");
             }
-            if losses.is_empty() { NextRound::OnDemand } else { NextRound::Soon }
+            if losses.is_empty() {
+                NextRound::OnDemand
+            } else {
+                NextRound::Soon
+            }
         };
         let worker = Worker::start("access log", GATHER_TIME, Box::new(round));
-        Ok(LineWriter { queue, worker: worker.map_err(SetupError::Thread)? })
+        Ok(LineWriter {
+            queue,
+            worker: worker.map_err(SetupError::Thread)?,
+        })
     }
 
     /// `line` has its line end. False if it finds no room, and is dropped.
@@ -73,16 +80,19 @@ impl LineWriter {
 
 impl Sink {
     pub(super) fn check(&self) -> Result<(), SetupError> {
-        let Sink::File(path) = self else { return Ok(()) };
+        let Sink::File(path) = self else {
+            return Ok(());
+        };
         let checked = match path.metadata() {
             Ok(found) if found.is_file() || found.is_dir() => {
                 File::options().append(true).open(path).map(drop)
             }
             // To open a named pipe waits for its reader.
             Ok(_) => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Path::new(".").join(path.parent().unwrap_or(path)).metadata().map(drop)
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Path::new(".")
+                .join(path.parent().unwrap_or(path))
+                .metadata()
+                .map(drop),
             Err(error) => Err(error),
         };
         checked.map_err(|error| SetupError::File(path.clone(), error))
@@ -92,9 +102,11 @@ impl Sink {
         match self {
             Sink::Stdout => io::stdout().write_all(lines),
             Sink::Stderr => io::stderr().write_all(lines),
-            Sink::File(path) => {
-                File::options().create(true).append(true).open(path)?.write_all(lines)
-            }
+            Sink::File(path) => File::options()
+                .create(true)
+                .append(true)
+                .open(path)?
+                .write_all(lines),
         }
     }
 }

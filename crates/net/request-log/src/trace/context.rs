@@ -41,10 +41,12 @@ impl SpanContext {
             parent_id: random().max(1),
             flags: sent.map_or(0, |sent| sent.flags & RANDOM_TRACE_ID) | u8::from(is_sampled),
         };
-        let state = sent.and_then(|_| state_members(headers)).map(|members| match is_sampled {
-            true => members.join(","),
-            false => String::new(),
-        });
+        let state = sent
+            .and_then(|_| state_members(headers))
+            .map(|members| match is_sampled {
+                true => members.join(","),
+                false => String::new(),
+            });
         if state.is_none() {
             headers.remove(TRACESTATE);
         }
@@ -57,7 +59,9 @@ impl SpanContext {
             span_id: own.parent_id,
             parent_id: sent.map(|sent| sent.parent_id),
             flags: own.flags,
-            state: state.filter(|state| state.len() <= STATE_BYTES_MAX).unwrap_or_default(),
+            state: state
+                .filter(|state| state.len() <= STATE_BYTES_MAX)
+                .unwrap_or_default(),
         }
     }
 
@@ -72,7 +76,9 @@ impl TraceParent {
         let mut hex = |digits: usize| {
             let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
             let field = fields.next().filter(|field| field.len() == digits)?;
-            u128::from_str_radix(field, 16).ok().filter(|_| field.bytes().all(is_digit))
+            u128::from_str_radix(field, 16)
+                .ok()
+                .filter(|_| field.bytes().all(is_digit))
         };
         let version = hex(2).filter(|version| *version != 0xff)?;
         let parsed = TraceParent {
@@ -101,7 +107,9 @@ fn state_members(headers: &HeaderMap) -> Option<SmallVec<[&str; 4]>> {
         let listed = value.to_str().ok()?.split(',').map(str::trim_ascii);
         for member in listed.filter(|member| !member.is_empty()) {
             let (key, value) = member.split_once('=')?;
-            let is_repeated = members.iter().any(|other| other.split('=').next() == Some(key));
+            let is_repeated = members
+                .iter()
+                .any(|other| other.split('=').next() == Some(key));
             if members.len() == MEMBERS_MAX || is_repeated || !is_key(key) || !is_value(value) {
                 return None;
             }
@@ -115,7 +123,9 @@ fn is_key(key: &str) -> bool {
     let is_plain = |symbol: char| symbol.is_ascii_lowercase() || symbol.is_ascii_digit();
     key.len() <= MEMBER_PART_BYTES_MAX
         && key.starts_with(is_plain)
-        && key.chars().all(|symbol| is_plain(symbol) || "_-*/@".contains(symbol))
+        && key
+            .chars()
+            .all(|symbol| is_plain(symbol) || "_-*/@".contains(symbol))
 }
 
 fn is_value(value: &str) -> bool {
@@ -145,8 +155,14 @@ mod tests {
         for (name, value) in sent {
             headers.append(*name, value.parse().unwrap());
         }
-        let sampling = Sampling { ratio, follows_parent: true };
-        (SpanContext::continue_in(&mut headers, sampling, trusts), headers)
+        let sampling = Sampling {
+            ratio,
+            follows_parent: true,
+        };
+        (
+            SpanContext::continue_in(&mut headers, sampling, trusts),
+            headers,
+        )
     }
 
     proptest! {
@@ -192,7 +208,10 @@ mod tests {
             (format!("{PARENT}-more"), false),
             (PARENT.replacen("00", "ff", 1), false),
             (PARENT.replace("aa", "00"), false),
-            (PARENT.replace("0123456789abcdef", "0000000000000000"), false),
+            (
+                PARENT.replace("0123456789abcdef", "0000000000000000"),
+                false,
+            ),
         ] {
             assert_eq!(TraceParent::parse(&text).is_some(), is_valid, "{text}");
         }
@@ -201,29 +220,49 @@ mod tests {
     #[test]
     fn a_trace_is_continued_with_its_state() {
         let parent = PARENT.replace("aa-01", "aa-ff");
-        let sent = [("traceparent", &*parent), ("tracestate", "a=1 ,"), ("tracestate", "1@b=x y")];
+        let sent = [
+            ("traceparent", &*parent),
+            ("tracestate", "a=1 ,"),
+            ("tracestate", "1@b=x y"),
+        ];
         let (span, headers) = pass(&sent, 0., true);
-        let expected = format!("00-0123456789abcdef0123456789abcdef-{:016x}-03", span.span_id);
+        let expected = format!(
+            "00-0123456789abcdef0123456789abcdef-{:016x}-03",
+            span.span_id
+        );
         assert_eq!(headers[TRACEPARENT], expected);
         assert_eq!((span.parent_id, &*span.state), (Some(0xaa), "a=1,1@b=x y"));
         let many = Vec::from_iter((0..=MEMBERS_MAX).map(|key| format!("{key}=1"))).join(",");
         for state in ["a=1,a=2", "A=1", "a=", "a", "@a=1", &many] {
             let (span, headers) = pass(&[("traceparent", PARENT), ("tracestate", state)], 0., true);
-            assert_eq!((span.parent_id, headers.get(TRACESTATE)), (Some(0xaa), None), "{state}");
+            assert_eq!(
+                (span.parent_id, headers.get(TRACESTATE)),
+                (Some(0xaa), None),
+                "{state}"
+            );
         }
     }
 
     #[test]
     fn a_repeated_parent_starts_a_new_trace_without_state() {
-        let sent = [("traceparent", PARENT), ("traceparent", PARENT), ("tracestate", "a=1")];
+        let sent = [
+            ("traceparent", PARENT),
+            ("traceparent", PARENT),
+            ("tracestate", "a=1"),
+        ];
         let (span, headers) = pass(&sent, 1., true);
-        assert_eq!((span.parent_id, headers.len(), span.flags), (None, 1, SAMPLED));
+        assert_eq!(
+            (span.parent_id, headers.len(), span.flags),
+            (None, 1, SAMPLED)
+        );
     }
 
     #[test]
     fn only_a_trusted_caller_decides_on_sampling() {
         let is_sampled = |parent, ratio, is_trusted| {
-            pass(&[("traceparent", parent)], ratio, is_trusted).0.is_sampled()
+            pass(&[("traceparent", parent)], ratio, is_trusted)
+                .0
+                .is_sampled()
         };
         let unsampled = PARENT.replace("aa-01", "aa-00");
         assert!(is_sampled(PARENT, 0., true) && !is_sampled(&unsampled, 1., true));

@@ -31,31 +31,53 @@ pub fn traces_of_environment(
         Some(given) => Some(given),
         None => environment.collector()?,
     };
-    let Some(mut collector) = collector else { return Ok(None) };
+    let Some(mut collector) = collector else {
+        return Ok(None);
+    };
     if let Some(headers) = environment.of_exporter("HEADERS") {
         for (name, value) in headers.pairs()? {
             // A wrong separator can put a secret into a name, so the error leaves it out.
-            collector.set_header(&name, &value).map_err(|_| headers.invalid(PAIRS))?;
+            collector
+                .set_header(&name, &value)
+                .map_err(|_| headers.invalid(PAIRS))?;
         }
     }
-    let file = |name| environment.of_exporter(name).map(|file| PathBuf::from(file.value));
+    let file = |name| {
+        environment
+            .of_exporter(name)
+            .map(|file| PathBuf::from(file.value))
+    };
     collector.tls.ca_file = file("CERTIFICATE");
     collector.tls.cert_file = file("CLIENT_CERTIFICATE");
     collector.tls.key_file = file("CLIENT_KEY");
-    let resource = environment.variable("OTEL_RESOURCE_ATTRIBUTES").map(|list| list.pairs());
+    let resource = environment
+        .variable("OTEL_RESOURCE_ATTRIBUTES")
+        .map(|list| list.pairs());
     let mut resource = resource.transpose()?.unwrap_or_default();
-    let listed_name = resource.extract_if(.., |(key, _)| key == "service.name").last();
-    let service_name = environment.variable("OTEL_SERVICE_NAME").map(|name| name.value);
+    let listed_name = resource
+        .extract_if(.., |(key, _)| key == "service.name")
+        .last();
+    let service_name = environment
+        .variable("OTEL_SERVICE_NAME")
+        .map(|name| name.value);
     let service_name = service_name.or(listed_name.map(|(_, name)| name));
     let sampling = environment.sampling()?;
-    Ok(Some(TraceSettings { collector, sampling, service_name, resource }))
+    Ok(Some(TraceSettings {
+        collector,
+        sampling,
+        service_name,
+        resource,
+    }))
 }
 
 impl Environment<'_> {
     /// An empty one counts as missing.
     fn variable(&self, name: &str) -> Option<Variable> {
         let value = self.0(name)?.trim().to_owned();
-        (!value.is_empty()).then(|| Variable { name: name.to_owned(), value })
+        (!value.is_empty()).then(|| Variable {
+            name: name.to_owned(),
+            value,
+        })
     }
 
     fn of_exporter(&self, name: &str) -> Option<Variable> {
@@ -64,12 +86,18 @@ impl Environment<'_> {
     }
 
     fn collector(&self) -> Result<Option<Collector>, SetupError> {
-        let is_off = self.variable("OTEL_SDK_DISABLED").is_some_and(|flag| flag.has("true"))
-            || self.variable("OTEL_TRACES_EXPORTER").is_some_and(|names| !names.has("otlp"));
+        let is_off = self
+            .variable("OTEL_SDK_DISABLED")
+            .is_some_and(|flag| flag.has("true"))
+            || self
+                .variable("OTEL_TRACES_EXPORTER")
+                .is_some_and(|names| !names.has("otlp"));
         let Some(endpoint) = self.of_exporter("ENDPOINT").filter(|_| !is_off) else {
             return Ok(None);
         };
-        if let Some(other) = self.of_exporter("PROTOCOL").filter(|name| !name.has("http/protobuf"))
+        if let Some(other) = self
+            .of_exporter("PROTOCOL")
+            .filter(|name| !name.has("http/protobuf"))
         {
             return Err(other.invalid("http/protobuf"));
         }
@@ -77,42 +105,66 @@ impl Environment<'_> {
             true => Collector::at_exactly(&endpoint.value),
             false => Collector::at(&endpoint.value),
         };
-        collector.map(Some).map_err(|_| endpoint.invalid("a URL such as http://127.0.0.1:4318"))
+        collector
+            .map(Some)
+            .map_err(|_| endpoint.invalid("a URL such as http://127.0.0.1:4318"))
     }
 
     fn sampling(&self) -> Result<Sampling, SetupError> {
         let Some(sampler) = self.variable("OTEL_TRACES_SAMPLER") else {
-            return Ok(Sampling { ratio: 1.0, follows_parent: true });
+            return Ok(Sampling {
+                ratio: 1.0,
+                follows_parent: true,
+            });
         };
         let name = sampler.value.to_ascii_lowercase();
         let of_root = name.strip_prefix("parentbased_");
-        let ratio = match (of_root.unwrap_or(&name), self.variable("OTEL_TRACES_SAMPLER_ARG")) {
+        let ratio = match (
+            of_root.unwrap_or(&name),
+            self.variable("OTEL_TRACES_SAMPLER_ARG"),
+        ) {
             ("always_on", _) | ("traceidratio", None) => 1.0,
             ("always_off", _) => 0.0,
             ("traceidratio", Some(ratio)) => Sampling::parse_ratio(&ratio.value)
                 .ok_or_else(|| ratio.invalid("a number from 0 to 1"))?,
             _ => return Err(sampler.invalid(SAMPLERS)),
         };
-        Ok(Sampling { ratio, follows_parent: of_root.is_some() })
+        Ok(Sampling {
+            ratio,
+            follows_parent: of_root.is_some(),
+        })
     }
 }
 
 impl Variable {
     fn has(&self, word: &str) -> bool {
-        self.value.split(',').any(|item| item.trim().eq_ignore_ascii_case(word))
+        self.value
+            .split(',')
+            .any(|item| item.trim().eq_ignore_ascii_case(word))
     }
 
     fn pairs(&self) -> Result<Vec<(String, String)>, SetupError> {
-        let decode = |text: &str| percent_decode_str(text.trim()).decode_utf8_lossy().into_owned();
+        let decode = |text: &str| {
+            percent_decode_str(text.trim())
+                .decode_utf8_lossy()
+                .into_owned()
+        };
         let pair = |item: &str| {
             let (key, value) = item.split_once('=').ok_or_else(|| self.invalid(PAIRS))?;
             Ok((decode(key), decode(value)))
         };
-        self.value.split(',').filter(|item| !item.trim().is_empty()).map(pair).collect()
+        self.value
+            .split(',')
+            .filter(|item| !item.trim().is_empty())
+            .map(pair)
+            .collect()
     }
 
     fn invalid(&self, expected: &'static str) -> SetupError {
-        SetupError::Variable { name: self.name.clone(), expected }
+        SetupError::Variable {
+            name: self.name.clone(),
+            expected,
+        }
     }
 }
 

@@ -44,16 +44,35 @@ impl Exporter {
     ) -> Result<Worker, SetupError> {
         Credentials::load(&settings.collector.tls)?;
         let (batch, losses) = (Batch::default(), Losses::default());
-        let mut exporter = Exporter { settings, default_name, batch, failures: 0, losses };
+        let mut exporter = Exporter {
+            settings,
+            default_name,
+            batch,
+            failures: 0,
+            losses,
+        };
         let round = Box::new(move |urgency| exporter.run_round(&queue, urgency));
         Worker::start("spans", GATHER_TIME, round).map_err(SetupError::Thread)
     }
 
     fn run_round(&mut self, queue: &Queue, urgency: Urgency) -> NextRound {
-        let backoff = self.export_all(queue).err().map(|outage| self.back_off(&outage, urgency));
+        let backoff = self
+            .export_all(queue)
+            .err()
+            .map(|outage| self.back_off(&outage, urgency));
         if let Some((lost_spans, error)) = self.losses.take_report(urgency) {
-            let collector = self.settings.collector.url.authority().map(|host| host.as_str());
-            tracing::warn!(collector, lost_spans, error, "cannot send spans to the collector");
+            let collector = self
+                .settings
+                .collector
+                .url
+                .authority()
+                .map(|host| host.as_str());
+            tracing::warn!(
+                collector,
+                lost_spans,
+                error,
+                "cannot send spans to the collector"
+            );
         }
         match backoff {
             Some(time) => NextRound::AfterBackoff(time),
@@ -66,7 +85,10 @@ impl Exporter {
         self.export()?;
         for shard in queue.shards() {
             shard.take(&mut self.batch);
-            self.losses.add(self.batch.dropped, "it takes spans more slowly than they come");
+            self.losses.add(
+                self.batch.dropped,
+                "it takes spans more slowly than they come",
+            );
             self.export()?;
         }
         Ok(())
@@ -76,17 +98,20 @@ impl Exporter {
         if self.batch.count == 0 {
             return Ok(());
         }
-        let response = self
-            .send()
-            .map_err(|error| Outage { reason: error.to_string(), retry_after: Duration::ZERO })?;
+        let response = self.send().map_err(|error| Outage {
+            reason: error.to_string(),
+            retry_after: Duration::ZERO,
+        })?;
         let reason = format!("its response has the status {}", response.status());
         match response.status().as_u16() {
             200..300 => {
                 let body = ExportResponse::decode(response.into_body()).unwrap_or_default();
                 let rejection = body.partial_success.unwrap_or_default();
                 let count = rejection.rejected_spans.min(self.batch.count);
-                self.losses
-                    .add(count, &format!("it rejects them: {:.200}", rejection.error_message));
+                self.losses.add(
+                    count,
+                    &format!("it rejects them: {:.200}", rejection.error_message),
+                );
             }
             429 | 502..=504 => {
                 return Err(Outage {
@@ -102,19 +127,34 @@ impl Exporter {
 
     /// It reads the files for TLS each time, so that they can be renewed.
     fn send(&self) -> Result<Response<Bytes>, Failure> {
-        let TraceSettings { collector, service_name, resource, .. } = &self.settings;
-        let name = service_name.clone().unwrap_or_else(|| lock(&self.default_name).clone());
+        let TraceSettings {
+            collector,
+            service_name,
+            resource,
+            ..
+        } = &self.settings;
+        let name = service_name
+            .clone()
+            .unwrap_or_else(|| lock(&self.default_name).clone());
         let mut attributes = vec![Attribute::text("service.name", name)];
-        attributes.extend(resource.iter().map(|(key, value)| Attribute::text(key, value.clone())));
+        attributes.extend(
+            resource
+                .iter()
+                .map(|(key, value)| Attribute::text(key, value.clone())),
+        );
         let mut request = Request::new(encode_request(attributes, &self.batch.bytes).into());
         *request.method_mut() = Method::POST;
         *request.uri_mut() = collector.url.clone();
         *request.headers_mut() = collector.headers.clone();
         let content_type = HeaderValue::from_static("application/x-protobuf");
-        request.headers_mut().try_insert(CONTENT_TYPE, content_type)?;
+        request
+            .headers_mut()
+            .try_insert(CONTENT_TYPE, content_type)?;
         let trusted = Credentials::load(&collector.tls)?;
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .enable_time()
+            .build()?;
         runtime.block_on(outside::send(request, &trusted, LIMITS))
     }
 
@@ -122,17 +162,23 @@ impl Exporter {
     fn back_off(&mut self, outage: &Outage, urgency: Urgency) -> Duration {
         self.failures = self.failures.saturating_add(1);
         if self.failures >= ATTEMPTS_MAX || urgency >= Urgency::Flush {
-            self.losses.add(std::mem::take(&mut self.batch.count), &outage.reason);
+            self.losses
+                .add(std::mem::take(&mut self.batch.count), &outage.reason);
         }
         let time = GATHER_TIME.saturating_mul(2_u32.saturating_pow(self.failures));
         let time = time.min(BACKOFF_TIME_MAX);
         // Proxies that lost the collector together do not all return at once.
-        (time / 2).mul_f64(1.0 + (random() % 1000) as f64 / 1000.0).max(outage.retry_after)
+        (time / 2)
+            .mul_f64(1.0 + (random() % 1000) as f64 / 1000.0)
+            .max(outage.retry_after)
     }
 }
 
 const GATHER_TIME: Duration = Duration::from_secs(1);
-const LIMITS: Limits = Limits { time: Duration::from_secs(10), bytes: 64 << 10 };
+const LIMITS: Limits = Limits {
+    time: Duration::from_secs(10),
+    bytes: 64 << 10,
+};
 /// From then on, each batch gets one attempt until the collector is back.
 const ATTEMPTS_MAX: u32 = 5;
 const BACKOFF_TIME_MAX: Duration = Duration::from_secs(30);

@@ -39,7 +39,12 @@ impl Tracer {
         let (sampling, queue) = (settings.sampling, Arc::new(Queue::new(1)));
         let default_name = Arc::new(Mutex::new(default_name.to_owned()));
         let worker = Exporter::start(settings, default_name.clone(), queue.clone())?;
-        Ok(Tracer { sampling, default_name, queue, worker })
+        Ok(Tracer {
+            sampling,
+            default_name,
+            queue,
+            worker,
+        })
     }
 
     pub fn set_default_name(&self, name: &str) {

@@ -107,25 +107,55 @@ pub(super) struct PartialSuccess {
 
 impl Attribute {
     pub fn text(key: &str, text: String) -> Attribute {
-        Attribute { key: key.to_owned(), value: Some(Value { text: Some(text), number: None }) }
+        Attribute {
+            key: key.to_owned(),
+            value: Some(Value {
+                text: Some(text),
+                number: None,
+            }),
+        }
     }
 
     pub fn number(key: &str, number: u64) -> Attribute {
-        Attribute { key: key.to_owned(), value: Some(Value { text: None, number: Some(number) }) }
+        Attribute {
+            key: key.to_owned(),
+            value: Some(Value {
+                text: None,
+                number: Some(number),
+            }),
+        }
     }
 }
 
 pub(super) fn encode_span(span: Span) -> Vec<u8> {
-    ScopeSpans { scope: None, spans: vec![span] }.encode_to_vec()
+    ScopeSpans {
+        scope: None,
+        spans: vec![span],
+    }
+    .encode_to_vec()
 }
 
 /// `spans` are results of [`encode_span`], one after the other.
 pub(super) fn encode_request(resource: Vec<Attribute>, spans: &[u8]) -> Vec<u8> {
-    let scope = Some(Scope { name: "tribune".to_owned() });
-    let mut scope_spans = ScopeSpans { scope, spans: Vec::new() }.encode_to_vec();
+    let scope = Some(Scope {
+        name: "tribune".to_owned(),
+    });
+    let mut scope_spans = ScopeSpans {
+        scope,
+        spans: Vec::new(),
+    }
+    .encode_to_vec();
     scope_spans.extend_from_slice(spans);
-    let resource = Some(Resource { attributes: resource });
-    ExportRequest { resource_spans: Some(ResourceSpans { resource, scope_spans }) }.encode_to_vec()
+    let resource = Some(Resource {
+        attributes: resource,
+    });
+    ExportRequest {
+        resource_spans: Some(ResourceSpans {
+            resource,
+            scope_spans,
+        }),
+    }
+    .encode_to_vec()
 }
 
 pub(super) const KIND_SERVER: i32 = 2;

@@ -56,8 +56,14 @@ impl Collector {
                 let login = STANDARD.encode(Vec::from_iter(percent_decode_str(login)));
                 headers.insert(AUTHORIZATION, format!("Basic {login}").parse().ok()?);
             }
-            let url = format!("{}://{}{}", url.scheme, url.host, url.target()).parse().ok()?;
-            Some(Collector { url, headers, tls: TlsFiles::default() })
+            let url = format!("{}://{}{}", url.scheme, url.host, url.target())
+                .parse()
+                .ok()?;
+            Some(Collector {
+                url,
+                headers,
+                tls: TlsFiles::default(),
+            })
         };
         read().ok_or(SetupError::Endpoint)
     }
@@ -68,14 +74,19 @@ impl Collector {
         let invalid = || SetupError::Header(name.to_owned());
         let name = HeaderName::try_from(name).map_err(|_| invalid())?;
         let value = HeaderValue::from_str(value).map_err(|_| invalid())?;
-        self.headers.try_insert(name, value).map(drop).map_err(|_| invalid())
+        self.headers
+            .try_insert(name, value)
+            .map(drop)
+            .map_err(|_| invalid())
     }
 }
 
 impl Sampling {
     /// None unless the text is a number from 0 to 1.
     pub fn parse_ratio(text: &str) -> Option<f64> {
-        text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio))
+        text.parse()
+            .ok()
+            .filter(|ratio| (0.0..=1.0).contains(ratio))
     }
 }
 

@@ -25,7 +25,10 @@ struct Attributes(Vec<Attribute>);
 /// None unless the request is sampled.
 pub(super) fn of(summary: &Summary<'_>) -> Option<Span> {
     let request = summary.request?;
-    let context = request.span.as_ref().filter(|context| context.is_sampled())?;
+    let context = request
+        .span
+        .as_ref()
+        .filter(|context| context.is_sampled())?;
     let method = Some(request.method.as_str()).filter(|method| METHODS.contains(method));
     let mut attributes = Attributes::default();
     attributes.text("http.request.method", method.unwrap_or("_OTHER"));
@@ -41,13 +44,23 @@ pub(super) fn of(summary: &Summary<'_>) -> Option<Span> {
         trace_id: context.trace_id.to_be_bytes().into(),
         span_id: context.span_id.to_be_bytes().into(),
         trace_state: context.state.clone(),
-        parent_span_id: context.parent_id.map(|id| id.to_be_bytes().into()).unwrap_or_default(),
+        parent_span_id: context
+            .parent_id
+            .map(|id| id.to_be_bytes().into())
+            .unwrap_or_default(),
         name: method.unwrap_or("HTTP").to_owned(),
-        kind: if summary.labels.kind == SpanKind::Server { KIND_SERVER } else { KIND_CLIENT },
+        kind: if summary.labels.kind == SpanKind::Server {
+            KIND_SERVER
+        } else {
+            KIND_CLIENT
+        },
         start_ns: nanoseconds(summary.end.saturating_sub(summary.duration)),
         end_ns: nanoseconds(summary.end),
         attributes: attributes.0,
-        status: error_type.map(|_| Status { message: summary.problem.into(), code: STATUS_ERROR }),
+        status: error_type.map(|_| Status {
+            message: summary.problem.into(),
+            code: STATUS_ERROR,
+        }),
         flags: context.flags.into(),
     })
 }
@@ -66,15 +79,23 @@ fn error_type(summary: &Summary<'_>) -> Option<String> {
 
 impl Attributes {
     fn add_request(&mut self, summary: &Summary<'_>, request: &RequestHead) {
-        let (scheme, usual_port) =
-            if summary.client.is_tls { ("https", 443) } else { ("http", 80) };
+        let (scheme, usual_port) = if summary.client.is_tls {
+            ("https", 443)
+        } else {
+            ("http", 80)
+        };
         let host = Authority::try_from(bytes_of(&request.host)).ok();
-        let port = host.as_ref().and_then(Authority::port_u16).unwrap_or(usual_port);
+        let port = host
+            .as_ref()
+            .and_then(Authority::port_u16)
+            .unwrap_or(usual_port);
         let host = host.as_ref().map_or("", Authority::host);
         self.text("server.address", host.trim_matches(['[', ']']));
         self.number("server.port", port.into());
         let mut target = Vec::new();
-        redact(cut(request.target().as_bytes()), &mut |piece| target.extend_from_slice(piece));
+        redact(cut(request.target().as_bytes()), &mut |piece| {
+            target.extend_from_slice(piece)
+        });
         let target = String::from_utf8_lossy(&target);
         match summary.labels.kind {
             SpanKind::Server => {
@@ -82,7 +103,10 @@ impl Attributes {
                 self.text("url.scheme", scheme);
                 self.text("url.path", path);
                 self.text("url.query", query);
-                self.text("client.address", summary.client.address.to_canonical().to_string());
+                self.text(
+                    "client.address",
+                    summary.client.address.to_canonical().to_string(),
+                );
             }
             SpanKind::Client => {
                 self.text("url.full", format!("{scheme}://{host}:{port}{target}"));
@@ -124,5 +148,6 @@ impl Attributes {
     }
 }
 
-const METHODS: [&str; 9] =
-    ["GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS", "PATCH", "CONNECT", "TRACE"];
+const METHODS: [&str; 9] = [
+    "GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS", "PATCH", "CONNECT", "TRACE",
+];

@@ -24,13 +24,17 @@ impl LeftOutInstances {
         let names = self.by_warning.entry(warning.clone()).or_default();
         names.count += 1;
         if names.first.len() < NAMED_INSTANCES_MAX {
-            names.first.push(format!("{:?} on {:?}", shortened(id), shortened(node)));
+            names
+                .first
+                .push(format!("{:?} on {:?}", shortened(id), shortened(node)));
         }
     }
 
     /// What to append to the text of a warning. It is empty if the warning leaves nobody out.
     pub fn suffix(&self, warning: &Warning) -> String {
-        self.names(warning).map(|names| format!(": {names}")).unwrap_or_default()
+        self.names(warning)
+            .map(|names| format!(": {names}"))
+            .unwrap_or_default()
     }
 
     /// The first few instances that a warning leaves out, and the number of the others.

@@ -64,7 +64,10 @@ pub fn listing(table: &Table, left_out: &LeftOutInstances) -> Listing {
     let mut entries = Vec::from_iter(table.entries());
     entries.order_by(|one, other| one.rank().cmp(&other.rank()));
     Listing {
-        routes: entries.iter().map(|entry| RouteRow::of(&entry.route)).collect(),
+        routes: entries
+            .iter()
+            .map(|entry| RouteRow::of(&entry.route))
+            .collect(),
         warnings: table
             .warnings()
             .iter()
@@ -94,7 +97,12 @@ impl RouteRow {
             origin: route.origin.to_string(),
             protocol: route.transport.to_string(),
             listeners: route.listeners.clone(),
-            hosts: route.condition.named_hosts().into_iter().map(str::to_owned).collect(),
+            hosts: route
+                .condition
+                .named_hosts()
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
             condition: route.condition.to_string(),
             steps: route.steps.iter().map(Step::to_string).collect(),
             action: route.action.to_string(),

@@ -95,13 +95,20 @@ pub fn explain(
         steps: Vec::new(),
     };
     let server_name = request.is_tls.then(|| host::name(request.host));
-    let connection = Connection { listener: request.listener, server_name, client: request.client };
+    let connection = Connection {
+        listener: request.listener,
+        server_name,
+        client: request.client,
+    };
     let https_redirect = table.https_redirect(&request);
     let needs_certificate = table.settings().tls.requires_client_certificate;
     let (entry, end) = if let Some(entry) = table.lookup_tcp(connection) {
         (Some(entry), walk.through(&entry.route))
     } else if listener.is_tcp {
-        (None, End::new(Outcome::NoRoute, None, "no route matches the connection"))
+        (
+            None,
+            End::new(Outcome::NoRoute, None, "no route matches the connection"),
+        )
     } else if let Some(end) = https_redirect.and_then(|redirect| walk.redirect(&redirect)) {
         (None, end)
     } else {
@@ -126,7 +133,9 @@ pub fn explain(
         listener: listener.name.clone(),
         outcome: end.outcome,
         summary: end.summary,
-        status: end.status.filter(|_| !entry.is_some_and(|entry| entry.route.transport.is_tcp())),
+        status: end
+            .status
+            .filter(|_| !entry.is_some_and(|entry| entry.route.transport.is_tcp())),
         location: end.location,
         path: (end.outcome == Outcome::Forward && has_path).then_some(walk.path),
         route: entry.map(|entry| RouteRow::of(&entry.route)),
@@ -139,7 +148,10 @@ pub fn explain(
 impl Walk<'_> {
     fn through(&mut self, route: &Route) -> End {
         if route.tls.needs_client_certificate && !route.is_closed() {
-            self.note("ask for a client certificate", "a client without a valid one gets 403");
+            self.note(
+                "ask for a client certificate",
+                "a client without a valid one gets 403",
+            );
         }
         if let Some(end) = route.steps.iter().find_map(|step| self.step(route, step)) {
             return end;
@@ -154,10 +166,18 @@ impl Walk<'_> {
             }
             Action::ForwardByHost(_) => match host::named_service(self.request.host) {
                 Some(service) => End::new(Outcome::Forward, None, format!("forward to {service}")),
-                None => End::new(Outcome::NoRoute, Some(404), "the host does not name a service"),
+                None => End::new(
+                    Outcome::NoRoute,
+                    Some(404),
+                    "the host does not name a service",
+                ),
             },
             Action::Redirect(redirect) => self.redirect(redirect).unwrap_or_else(|| {
-                End::new(Outcome::Respond, Some(404), "the route's redirect does not apply")
+                End::new(
+                    Outcome::Respond,
+                    Some(404),
+                    "the route's redirect does not apply",
+                )
             }),
             Action::Respond { status, .. } => End::new(Outcome::Respond, Some(*status), action),
             Action::Closed(_) => End::new(Outcome::Closed, Some(503), action),
@@ -166,7 +186,9 @@ impl Walk<'_> {
 
     fn without_certificate(&mut self, route: &Route) -> End {
         let is_plain = !self.request.is_secure();
-        let mut redirects = route.redirects_to_https(self.request.client).filter(|_| is_plain);
+        let mut redirects = route
+            .redirects_to_https(self.request.client)
+            .filter(|_| is_plain);
         let summary = "the request needs a client certificate, and so it needs HTTPS";
         let redirected = redirects.find_map(|redirect| self.redirect(redirect));
         redirected.unwrap_or_else(|| End::new(Outcome::Refused, Some(403), summary))
@@ -205,7 +227,10 @@ impl Walk<'_> {
     }
 
     fn redirect(&mut self, redirect: &Redirect) -> Option<End> {
-        let Some(found) = redirect.apply(&Request { path: &self.path, ..self.request }) else {
+        let Some(found) = redirect.apply(&Request {
+            path: &self.path,
+            ..self.request
+        }) else {
             self.note(redirect, "does not apply");
             return None;
         };
@@ -216,7 +241,10 @@ impl Walk<'_> {
         let summary = format!("redirect to {}", found.location);
         self.note(redirect, format!("{} to {}", found.status, found.location));
         let end = End::new(Outcome::Redirect, Some(found.status), summary);
-        Some(End { location: Some(found.location), ..end })
+        Some(End {
+            location: Some(found.location),
+            ..end
+        })
     }
 
     fn rewrite(&mut self, rewrite: &Rewrite) -> Option<End> {
@@ -240,13 +268,21 @@ impl Walk<'_> {
     }
 
     fn note(&mut self, step: impl ToString, effect: impl ToString) {
-        self.steps.push(StepRow { step: step.to_string(), effect: effect.to_string() });
+        self.steps.push(StepRow {
+            step: step.to_string(),
+            effect: effect.to_string(),
+        });
     }
 }
 
 impl End {
     fn new(outcome: Outcome, status: Option<u16>, summary: impl ToString) -> End {
-        End { outcome, summary: summary.to_string(), status, location: None }
+        End {
+            outcome,
+            summary: summary.to_string(),
+            status,
+            location: None,
+        }
     }
 }
 
@@ -277,7 +313,10 @@ fn warnings(
     let concerns = |warning: &Warning| match entry.map(|entry| &entry.route) {
         Some(route) => {
             route.origin.service() == Some(&warning.service)
-                || route.action.backends().any(|key| key.service == warning.service)
+                || route
+                    .action
+                    .backends()
+                    .any(|key| key.service == warning.service)
         }
         None => {
             matches!(warning.effect, Effect::Dropped | Effect::InstanceLeftOut)
@@ -287,7 +326,10 @@ fn warnings(
     let mut all = Vec::from_iter(table.warnings());
     all.retain(|warning| names_host(warning) || concerns(warning));
     all.order_by_key(|warning| !names_host(warning));
-    all.into_iter().take(ROWS_MAX).map(|warning| WarningRow::of(warning, left_out)).collect()
+    all.into_iter()
+        .take(ROWS_MAX)
+        .map(|warning| WarningRow::of(warning, left_out))
+        .collect()
 }
 
 /// Of rivals and of warnings. The listing has all.

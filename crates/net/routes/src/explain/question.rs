@@ -41,7 +41,13 @@ impl Question {
         &'a self,
         settings: &'a Settings,
     ) -> Result<(Request<'a>, &'a Listener), QuestionError> {
-        let url @ Url { scheme, host, path, query, .. } = self.split_url();
+        let url @ Url {
+            scheme,
+            host,
+            path,
+            query,
+            ..
+        } = self.split_url();
         if url.login.is_some() || !url.has_valid_host() {
             return Err(QuestionError::Host);
         }
@@ -58,11 +64,13 @@ impl Question {
             let carrying = listeners.filter(move |listener| listener.carries(*transport));
             carrying.map(move |listener| (listener, *transport))
         });
-        let port = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+        let port = host
+            .rsplit_once(':')
+            .and_then(|(_, port)| port.parse::<u16>().ok());
         let found = match &self.listener {
-            Some(name) => {
-                fitting.clone().find(|(listener, _)| settings.listener(name) == Some(listener))
-            }
+            Some(name) => fitting
+                .clone()
+                .find(|(listener, _)| settings.listener(name) == Some(listener)),
             None => fitting.min_by_key(|(listener, _)| Some(listener.address.port()) != port),
         };
         let (listener, transport) = found.ok_or_else(|| {
@@ -74,7 +82,11 @@ impl Question {
         let request = Request {
             listener: &listener.name,
             is_tls: listener.has_tls || !transport.accepts(false),
-            method: if self.method.is_empty() { "GET" } else { &self.method },
+            method: if self.method.is_empty() {
+                "GET"
+            } else {
+                &self.method
+            },
             host,
             path: if path.is_empty() { "/" } else { path },
             query,

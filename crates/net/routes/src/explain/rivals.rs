@@ -26,7 +26,10 @@ pub(super) fn of(
     winner: Option<&Entry>,
 ) -> Vec<Rival> {
     let path = path::canonical(request.path);
-    let request = Request { path: &path, ..*request };
+    let request = Request {
+        path: &path,
+        ..*request
+    };
     let matches = |route: &Route| listener.carries(route.transport) && route.matches(&request);
     let mut rivals = Vec::from_iter(table.entries().filter(|entry| {
         let route = &entry.route;
@@ -36,7 +39,9 @@ pub(super) fn of(
     }));
     rivals.order_by(|one, other| one.rank().cmp(&other.rank()));
     rivals.order_by_cached_key(|entry| !matches(&entry.route));
-    let rival = |entry @ Entry { route, standing, .. }: &Entry| Rival {
+    let rival = |entry @ Entry {
+                     route, standing, ..
+                 }: &Entry| Rival {
         route: RouteRow::of(route),
         matches: matches(route),
         reason: if !route.transport.accepts(request.is_tls) {
@@ -61,7 +66,11 @@ pub(super) fn of(
             precedence(route, winner.map(|winner| &winner.route))
         },
     };
-    rivals.iter().take(ROWS_MAX).map(|entry| rival(entry)).collect()
+    rivals
+        .iter()
+        .take(ROWS_MAX)
+        .map(|entry| rival(entry))
+        .collect()
 }
 
 /// True if a route has yielded to a later one of its kind.
@@ -90,7 +99,9 @@ fn failed_test<'a>(condition: &'a Condition, request: &Request<'_>) -> Option<&'
 fn precedence(loser: &Route, winner: Option<&Route>) -> String {
     use Priority::{FabioHost, FabioPattern, Fallback, Settings, Traefik};
 
-    let Some(winner) = winner else { return "the request ends before any route".to_owned() };
+    let Some(winner) = winner else {
+        return "the request ends before any route".to_owned();
+    };
     let reason = match (winner.priority, loser.priority) {
         _ if winner.transport.is_tcp() != loser.transport.is_tcp() => {
             "a route of the other kind, TCP or HTTP, takes this host"
@@ -109,12 +120,22 @@ fn precedence(loser: &Route, winner: Option<&Route>) -> String {
         (Traefik(first), Traefik(second)) if first < second => {
             return format!("its priority {} is below {}", second.0, first.0);
         }
-        (FabioHost { host_bytes: first, .. }, FabioHost { host_bytes: second, .. })
-        | (FabioPattern { host_bytes: first, .. }, FabioPattern { host_bytes: second, .. })
-            if first == second =>
-        {
-            "its path is shorter"
-        }
+        (
+            FabioHost {
+                host_bytes: first, ..
+            },
+            FabioHost {
+                host_bytes: second, ..
+            },
+        )
+        | (
+            FabioPattern {
+                host_bytes: first, ..
+            },
+            FabioPattern {
+                host_bytes: second, ..
+            },
+        ) if first == second => "its path is shorter",
         (FabioHost { .. }, Traefik(_)) => "a Fabio tag with a whole host name comes first",
         (Traefik(_), FabioPattern { .. }) => "a Traefik router comes first",
         _ => "its host is less specific",

@@ -139,8 +139,15 @@ impl Action {
 
 impl Forward {
     pub fn to(backend: BackendKey) -> Forward {
-        let split = Split { backend, share: Share::Even, rewrites: Vec::new() };
-        Forward { splits: vec![split], sticky: None }
+        let split = Split {
+            backend,
+            share: Share::Even,
+            rewrites: Vec::new(),
+        };
+        Forward {
+            splits: vec![split],
+            sticky: None,
+        }
     }
 
     /// The relative weight of each split. `healthy` counts the usable instances of the split at a
@@ -159,11 +166,14 @@ impl Forward {
             }
         }
         let rest = u64::from(Share::WHOLE).saturating_sub(fixed);
-        self.splits.iter().enumerate().map(move |(position, split)| match split.share {
-            Share::Weight(weight) => u64::from(weight) * count(position).min(1),
-            Share::EachInstance(share) => u64::from(share) * count(position),
-            Share::Even => (rest * count(position)).div_ceil(even.max(1)),
-        })
+        self.splits
+            .iter()
+            .enumerate()
+            .map(move |(position, split)| match split.share {
+                Share::Weight(weight) => u64::from(weight) * count(position).min(1),
+                Share::EachInstance(share) => u64::from(share) * count(position),
+                Share::Even => (rest * count(position)).div_ceil(even.max(1)),
+            })
     }
 
     /// The position of the split for a random number or a hash. It is 0 if none has a weight.
@@ -183,7 +193,10 @@ impl Share {
 impl BackendKey {
     /// All instances of a service.
     pub fn of(service: &str) -> BackendKey {
-        BackendKey { service: service.to_owned(), ..BackendKey::default() }
+        BackendKey {
+            service: service.to_owned(),
+            ..BackendKey::default()
+        }
     }
 }
 
@@ -192,7 +205,9 @@ impl fmt::Display for Action {
         match self {
             Action::Forward(Forward { splits, sticky }) => {
                 write!(out, "forward to {}", joined(splits, "; "))?;
-                sticky.iter().try_for_each(|cookie| write!(out, ", sticky by {}", cookie.name))
+                sticky
+                    .iter()
+                    .try_for_each(|cookie| write!(out, ", sticky by {}", cookie.name))
             }
             Action::ForwardByHost(_) => out.write_str("forward to the service that the host names"),
             Action::Redirect(redirect) => redirect.fmt(out),
@@ -212,7 +227,9 @@ impl fmt::Display for Split {
             }
             Share::Even => {}
         }
-        self.rewrites.iter().try_for_each(|rewrite| write!(out, ", {rewrite}"))
+        self.rewrites
+            .iter()
+            .try_for_each(|rewrite| write!(out, ", {rewrite}"))
     }
 }
 
@@ -236,7 +253,12 @@ impl fmt::Display for BackendKey {
             (self.proxy_protocol.is_some(), "PROXY protocol"),
             (self.is_mesh, "through the mesh"),
         ];
-        notes.extend(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, note)| note.to_string()));
+        notes.extend(
+            flags
+                .iter()
+                .filter(|(is_set, _)| *is_set)
+                .map(|(_, note)| note.to_string()),
+        );
         match notes.is_empty() {
             true => out.write_str(&self.service),
             false => write!(out, "{} ({})", self.service, notes.join(", ")),

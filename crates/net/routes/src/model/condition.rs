@@ -115,9 +115,9 @@ impl Condition {
                 let (key, sent) = pair.split_once('=').unwrap_or((pair, ""));
                 *decoded(key) == *name.as_bytes() && value.matches(&decoded(sent))
             }),
-            Condition::Client(networks) => {
-                networks.iter().any(|network| network.contains(&request.client.to_canonical()))
-            }
+            Condition::Client(networks) => networks
+                .iter()
+                .any(|network| network.contains(&request.client.to_canonical())),
             Condition::All(parts) => parts.iter().all(|part| part.matches(request)),
             Condition::Any(parts) => parts.iter().any(|part| part.matches(request)),
             Condition::Not(inner) => !inner.matches(request),

@@ -31,8 +31,17 @@ impl Pattern {
         // The library does not report the compiled size, so growing limits find an upper bound.
         let mut compiled_bytes_max = SMALL_PATTERN_BYTES;
         loop {
-            match RegexBuilder::new(text).unicode(false).size_limit(compiled_bytes_max).build() {
-                Ok(regex) => return Ok(Pattern { regex: Arc::new(regex), compiled_bytes_max }),
+            match RegexBuilder::new(text)
+                .unicode(false)
+                .size_limit(compiled_bytes_max)
+                .build()
+            {
+                Ok(regex) => {
+                    return Ok(Pattern {
+                        regex: Arc::new(regex),
+                        compiled_bytes_max,
+                    });
+                }
                 Err(regex::Error::CompiledTooBig(_)) if compiled_bytes_max < PATTERN_BYTES_MAX => {
                     compiled_bytes_max *= 4;
                 }
@@ -68,7 +77,10 @@ impl Pattern {
         let (mut replaced, mut end) = (Vec::new(), None);
         for (count, groups) in self.regex.captures_iter(text).enumerate() {
             let Some(found) = groups.get(0) else { continue };
-            replaced.extend(text.get(end.unwrap_or(0)..found.start()).unwrap_or_default());
+            replaced.extend(
+                text.get(end.unwrap_or(0)..found.start())
+                    .unwrap_or_default(),
+            );
             let added_bytes_max = replacement.len() + groups_max.saturating_mul(found.len());
             if count == MATCHES_MAX || replaced.len() + added_bytes_max > REPLACED_BYTES_MAX {
                 return Err(TooLong);

@@ -23,7 +23,10 @@ pub enum RedirectTarget {
     /// HTTPS on this port, for a request without TLS. A request with TLS stays on any port.
     Https { port: u16 },
     /// Replaces each match in the whole URL.
-    Regex { pattern: Pattern, replacement: String },
+    Regex {
+        pattern: Pattern,
+        replacement: String,
+    },
     /// A URL in which `$host` and `$path` stand for the request's own. With `$path`, and without
     /// a query of its own, it gets the request's query.
     Template(String),
@@ -47,8 +50,14 @@ pub struct Redirection {
 
 impl Redirection {
     /// It refuses a request whose location would be too long, which must not go on either.
-    pub const TOO_LONG: Redirection = Redirection { status: 414, location: String::new() };
-    const NO_HOST: Redirection = Redirection { status: 400, location: String::new() };
+    pub const TOO_LONG: Redirection = Redirection {
+        status: 414,
+        location: String::new(),
+    };
+    const NO_HOST: Redirection = Redirection {
+        status: 400,
+        location: String::new(),
+    };
 
     /// Why the request is refused instead, if it is.
     pub fn refusal(&self) -> Option<&'static str> {
@@ -64,7 +73,10 @@ impl Redirect {
     /// None if it does not apply. The request has the path that earlier steps have given it.
     /// TLS to a trusted proxy counts as TLS, or such a client would be redirected without end.
     pub fn apply(&self, request: &Request<'_>) -> Option<Redirection> {
-        let request = &Request { is_tls: request.is_secure(), ..*request };
+        let request = &Request {
+            is_tls: request.is_secure(),
+            ..*request
+        };
         let url = |is_https, host: &str| {
             let scheme = if is_https { "https" } else { "http" };
             format!("{scheme}://{host}{}{}", request.path, query_of(request))
@@ -86,12 +98,13 @@ impl Redirect {
                 }
                 at_port(*is_https, *port)
             }
-            RedirectTarget::Regex { pattern, replacement } => {
-                match pattern.replace(&url(request.is_tls, request.host), replacement) {
-                    Ok(location) => location?,
-                    Err(TooLong) => return Some(Redirection::TOO_LONG),
-                }
-            }
+            RedirectTarget::Regex {
+                pattern,
+                replacement,
+            } => match pattern.replace(&url(request.is_tls, request.host), replacement) {
+                Ok(location) => location?,
+                Err(TooLong) => return Some(Redirection::TOO_LONG),
+            },
             RedirectTarget::Template(template)
                 if template.matches("$host").count() * request.host.len() > REPLACED_BYTES_MAX =>
             {
@@ -126,11 +139,16 @@ impl Redirect {
 impl fmt::Display for Redirect {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.target {
-            RedirectTarget::Scheme { is_https: false, .. } => out.write_str("redirect to HTTP"),
+            RedirectTarget::Scheme {
+                is_https: false, ..
+            } => out.write_str("redirect to HTTP"),
             RedirectTarget::Scheme { .. } | RedirectTarget::Https { .. } => {
                 out.write_str("redirect to HTTPS")
             }
-            RedirectTarget::Regex { pattern, replacement } => {
+            RedirectTarget::Regex {
+                pattern,
+                replacement,
+            } => {
                 write!(out, "redirect {pattern} to {replacement}")
             }
             RedirectTarget::Template(template) => write!(out, "redirect to {template}"),
@@ -140,11 +158,21 @@ impl fmt::Display for Redirect {
 
 fn expand(template: &str, request: &Request<'_>) -> String {
     let with_host = |part: &str| part.replace("$host", request.host);
-    let Some((start, end)) = template.split_once("$path") else { return with_host(template) };
+    let Some((start, end)) = template.split_once("$path") else {
+        return with_host(template);
+    };
     // The slash keeps a path from becoming a part of the host name before it.
     let path = request.path.strip_prefix('/').unwrap_or(request.path);
-    let query = if template.contains('?') { String::new() } else { query_of(request) };
-    format!("{}/{path}{}{query}", with_host(start.trim_end_matches('/')), with_host(end))
+    let query = if template.contains('?') {
+        String::new()
+    } else {
+        query_of(request)
+    };
+    format!(
+        "{}/{path}{}{query}",
+        with_host(start.trim_end_matches('/')),
+        with_host(end)
+    )
 }
 
 /// Browsers read `//name` as another host, so a client's path must not make a location start so.
@@ -156,11 +184,18 @@ fn on_this_host(location: String) -> String {
 }
 
 fn query_of(request: &Request<'_>) -> String {
-    if request.query.is_empty() { String::new() } else { format!("?{}", request.query) }
+    if request.query.is_empty() {
+        String::new()
+    } else {
+        format!("?{}", request.query)
+    }
 }
 
 fn port_of(request: &Request<'_>) -> u16 {
-    let port = request.host.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    let port = request
+        .host
+        .rsplit_once(':')
+        .and_then(|(_, port)| port.parse().ok());
     port.unwrap_or(usual_port(request.is_tls))
 }
 

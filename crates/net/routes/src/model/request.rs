@@ -41,7 +41,11 @@ impl Request<'_> {
     /// client must have been removed from the headers.
     pub fn is_secure(&self) -> bool {
         let starts_secure = |schemes: &[u8]| {
-            let first = schemes.split(|byte| *byte == b',').next().unwrap_or_default().trim_ascii();
+            let first = schemes
+                .split(|byte| *byte == b',')
+                .next()
+                .unwrap_or_default()
+                .trim_ascii();
             first.eq_ignore_ascii_case(b"https") || first.eq_ignore_ascii_case(b"wss")
         };
         self.is_tls || self.headers.any("x-forwarded-proto", &starts_secure)
@@ -56,7 +60,8 @@ impl Headers for NoHeaders {
 
 impl Headers for Vec<(String, String)> {
     fn any(&self, name: &str, test: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.iter().any(|(sent, value)| sent.eq_ignore_ascii_case(name) && test(value.as_bytes()))
+        self.iter()
+            .any(|(sent, value)| sent.eq_ignore_ascii_case(name) && test(value.as_bytes()))
     }
 }
 

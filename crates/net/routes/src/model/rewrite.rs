@@ -54,7 +54,11 @@ pub enum UnsafePath {
 /// If an instance could still read a segment as `..`.
 pub fn resolved_path(sent: &str) -> Result<Cow<'_, str>, UnsafePath> {
     let path = canonical(sent);
-    if climbs(&path) { Err(UnsafePath::Climbs) } else { Ok(path) }
+    if climbs(&path) {
+        Err(UnsafePath::Climbs)
+    } else {
+        Ok(path)
+    }
 }
 
 impl Rewrite {
@@ -63,32 +67,53 @@ impl Rewrite {
     /// # Errors
     /// If the new path is too long, or an instance could read a segment of it as `..`.
     pub fn apply(&self, sent: &str) -> Result<Option<Rewritten>, UnsafePath> {
-        let Some(new) = self.unchecked(&canonical(sent)) else { return Ok(None) };
+        let Some(new) = self.unchecked(&canonical(sent)) else {
+            return Ok(None);
+        };
         let Rewritten { path, header } = new.map_err(|TooLong| UnsafePath::TooLong)?;
-        let path = escaped(if path.starts_with('/') { path } else { format!("/{path}") });
-        if climbs(&path) { Err(UnsafePath::Climbs) } else { Ok(Some(Rewritten { path, header })) }
+        let path = escaped(if path.starts_with('/') {
+            path
+        } else {
+            format!("/{path}")
+        });
+        if climbs(&path) {
+            Err(UnsafePath::Climbs)
+        } else {
+            Ok(Some(Rewritten { path, header }))
+        }
     }
 
     fn unchecked(&self, old: &str) -> Option<Result<Rewritten, TooLong>> {
         let stripped = |bytes: usize| {
             let (prefix, rest) = old.split_at_checked(bytes)?;
             let header = Some(("x-forwarded-prefix", prefix.to_owned()));
-            Some(Ok(Rewritten { path: rest.to_owned(), header }))
+            Some(Ok(Rewritten {
+                path: rest.to_owned(),
+                header,
+            }))
         };
-        let replaced = |path| Rewritten { path, header: Some(("x-replaced-path", old.to_owned())) };
+        let replaced = |path| Rewritten {
+            path,
+            header: Some(("x-replaced-path", old.to_owned())),
+        };
         match self {
             Rewrite::StripPrefix(prefixes) => {
                 let mut prefixes = prefixes.iter().map(|prefix| comparable(prefix));
                 stripped(prefixes.find(|prefix| old.starts_with(&**prefix))?.len())
             }
-            Rewrite::StripRegex(patterns) => {
-                stripped(patterns.iter().find_map(|pattern| pattern.prefix_bytes(old))?)
-            }
+            Rewrite::StripRegex(patterns) => stripped(
+                patterns
+                    .iter()
+                    .find_map(|pattern| pattern.prefix_bytes(old))?,
+            ),
             Rewrite::AddPrefix(prefix) => {
                 let path = [prefix.trim_end_matches('/'), old].concat();
                 Some(Ok(Rewritten { path, header: None }))
             }
-            Rewrite::ReplacePrefix { prefix, replacement } => {
+            Rewrite::ReplacePrefix {
+                prefix,
+                replacement,
+            } => {
                 let path = match old.strip_prefix(comparable(prefix).trim_end_matches('/'))? {
                     "" => replacement.clone(),
                     rest if rest.starts_with('/') => {
@@ -99,9 +124,10 @@ impl Rewrite {
                 Some(Ok(Rewritten { path, header: None }))
             }
             Rewrite::ReplacePath(path) => Some(Ok(replaced(path.clone()))),
-            Rewrite::ReplaceRegex { pattern, replacement } => {
-                Some(pattern.replace(old, replacement).transpose()?.map(replaced))
-            }
+            Rewrite::ReplaceRegex {
+                pattern,
+                replacement,
+            } => Some(pattern.replace(old, replacement).transpose()?.map(replaced)),
         }
     }
 }
@@ -112,11 +138,17 @@ impl fmt::Display for Rewrite {
             Rewrite::StripPrefix(prefixes) => write!(out, "strip {}", joined(prefixes, " or ")),
             Rewrite::StripRegex(patterns) => write!(out, "strip {}", joined(patterns, " or ")),
             Rewrite::AddPrefix(prefix) => write!(out, "add the prefix {prefix}"),
-            Rewrite::ReplacePrefix { prefix, replacement } => {
+            Rewrite::ReplacePrefix {
+                prefix,
+                replacement,
+            } => {
                 write!(out, "replace the prefix {prefix} with {replacement}")
             }
             Rewrite::ReplacePath(path) => write!(out, "replace the path with {path}"),
-            Rewrite::ReplaceRegex { pattern, replacement } => {
+            Rewrite::ReplaceRegex {
+                pattern,
+                replacement,
+            } => {
                 write!(out, "replace {pattern} with {replacement}")
             }
         }
@@ -141,7 +173,9 @@ fn comparable(prefix: &str) -> Cow<'_, str> {
 
 /// Escapes what would end the path or the request line.
 fn escaped(path: String) -> String {
-    escape(path, |byte| byte.is_ascii_graphic() && !b"?#<>`".contains(&byte))
+    escape(path, |byte| {
+        byte.is_ascii_graphic() && !b"?#<>`".contains(&byte)
+    })
 }
 
 pub(super) fn escape(text: String, stays: fn(u8) -> bool) -> String {
@@ -163,5 +197,7 @@ fn climbs(path: &str) -> bool {
     let escapes = [("%2e", "."), ("%2f", "/"), ("%5c", "/"), ("%3b", ";")];
     let decode = |text: String, (escape, letter): (&str, &str)| text.replace(escape, letter);
     let decoded = escapes.into_iter().fold(path.to_ascii_lowercase(), decode);
-    decoded.split(['/', '\\']).any(|segment| segment.split(';').next() == Some(".."))
+    decoded
+        .split(['/', '\\'])
+        .any(|segment| segment.split(';').next() == Some(".."))
 }

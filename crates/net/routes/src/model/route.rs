@@ -99,16 +99,24 @@ impl Route {
     /// True if its action would redirect a request to its own URL, as a redirect to HTTPS does
     /// behind a proxy that ends TLS. The next route then gets the request.
     pub fn leads_back(&self, request: &Request<'_>) -> bool {
-        let Action::Redirect(redirect) = &self.action else { return false };
+        let Action::Redirect(redirect) = &self.action else {
+            return false;
+        };
         matches!(redirect.target, RedirectTarget::Template(_))
-            && !self.steps.iter().any(|step| matches!(step, Step::Rewrite(_)))
+            && !self
+                .steps
+                .iter()
+                .any(|step| matches!(step, Step::Rewrite(_)))
             && redirect.apply(request).is_none()
     }
 
     /// The redirects to HTTPS that a client reaches. It can show a certificate only over TLS, so
     /// these come before the check for one.
     pub fn redirects_to_https(&self, client: IpAddr) -> impl Iterator<Item = &Redirect> {
-        let reached = self.steps.iter().take_while(move |step| !step.refuses_client(client));
+        let reached = self
+            .steps
+            .iter()
+            .take_while(move |step| !step.refuses_client(client));
         reached.filter_map(|step| match step {
             Step::Redirect(redirect) => matches!(
                 redirect.target,
@@ -152,9 +160,15 @@ impl Priority {
     pub fn fabio(host: &str, path: &str) -> Priority {
         let (host_bytes, path_bytes) = (Reverse(host.len()), Reverse(path.len()));
         if host.is_empty() || host.starts_with(':') || host.contains(['*', '?', '{']) {
-            Priority::FabioPattern { host_bytes, path_bytes }
+            Priority::FabioPattern {
+                host_bytes,
+                path_bytes,
+            }
         } else {
-            Priority::FabioHost { host_bytes, path_bytes }
+            Priority::FabioHost {
+                host_bytes,
+                path_bytes,
+            }
         }
     }
 
@@ -167,12 +181,18 @@ impl Priority {
 impl Transport {
     /// True if it carries whole connections instead of requests.
     pub fn is_tcp(self) -> bool {
-        matches!(self, Transport::Tcp | Transport::TlsTerminated | Transport::TlsPassthrough)
+        matches!(
+            self,
+            Transport::Tcp | Transport::TlsTerminated | Transport::TlsPassthrough
+        )
     }
 
     /// True if the balancer needs a certificate for it.
     pub fn terminates_tls(self) -> bool {
-        matches!(self, Transport::Https | Transport::HttpOrHttps | Transport::TlsTerminated)
+        matches!(
+            self,
+            Transport::Https | Transport::HttpOrHttps | Transport::TlsTerminated
+        )
     }
 
     pub fn accepts(self, is_tls: bool) -> bool {

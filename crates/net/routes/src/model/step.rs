@@ -155,26 +155,44 @@ impl Step {
         const ITEM_BYTES: usize = 128;
         // A copy shares the compiled form of a pattern.
         const PATTERN_BYTES: usize = size_of::<Pattern>();
-        let texts =
-            |list: &[String]| list.iter().map(|text| ITEM_BYTES + text.len()).sum::<usize>();
+        let texts = |list: &[String]| {
+            list.iter()
+                .map(|text| ITEM_BYTES + text.len())
+                .sum::<usize>()
+        };
         match self {
             Step::Redirect(redirect) => PATTERN_BYTES + redirect.to_string().len(),
             Step::Rewrite(Rewrite::StripPrefix(prefixes)) => texts(prefixes),
             Step::Rewrite(Rewrite::StripRegex(patterns)) => patterns.len() * PATTERN_BYTES,
             Step::Rewrite(rewrite) => PATTERN_BYTES + rewrite.to_string().len(),
-            Step::RequestHeaders(edits) | Step::ResponseHeaders(edits) => {
-                edits.iter().map(|edit| ITEM_BYTES + edit.name.len() + edit.value.0.len()).sum()
-            }
+            Step::RequestHeaders(edits) | Step::ResponseHeaders(edits) => edits
+                .iter()
+                .map(|edit| ITEM_BYTES + edit.name.len() + edit.value.0.len())
+                .sum(),
             Step::Allow(networks) | Step::Deny(networks) => size_of_val(networks.as_slice()),
-            Step::RateLimit(RateLimit { per: LimitKey::Header(name), .. })
-            | Step::InFlightLimit(InFlightLimit { per: LimitKey::Header(name), .. }) => name.len(),
+            Step::RateLimit(RateLimit {
+                per: LimitKey::Header(name),
+                ..
+            })
+            | Step::InFlightLimit(InFlightLimit {
+                per: LimitKey::Header(name),
+                ..
+            }) => name.len(),
             Step::RateLimit(_) | Step::InFlightLimit(_) | Step::BodyLimit { .. } => 0,
-            Step::BasicAuth(BasicAuth { realm, users, user_header, .. }) => {
+            Step::BasicAuth(BasicAuth {
+                realm,
+                users,
+                user_header,
+                ..
+            }) => {
                 let each = |user: &User| ITEM_BYTES + user.name.len() + user.hash.0.len();
                 realm.len() + texts(user_header.as_slice()) + users.iter().map(each).sum::<usize>()
             }
             Step::ForwardAuth(ForwardAuth {
-                server, request_headers, response_headers, ..
+                server,
+                request_headers,
+                response_headers,
+                ..
             }) => {
                 let (AuthServer::Url(text) | AuthServer::Service { path: text, .. }) = server;
                 PATTERN_BYTES + text.len() + texts(request_headers) + texts(response_headers)
@@ -184,14 +202,18 @@ impl Step {
 
     /// True if a TCP route can have it.
     pub fn fits_tcp(&self) -> bool {
-        matches!(self, Step::Allow(_) | Step::Deny(_) | Step::InFlightLimit(_))
+        matches!(
+            self,
+            Step::Allow(_) | Step::Deny(_) | Step::InFlightLimit(_)
+        )
     }
 
     /// The backend that it calls.
     pub fn backend(&self) -> Option<&BackendKey> {
         match self {
             Step::ForwardAuth(ForwardAuth {
-                server: AuthServer::Service { backend, .. }, ..
+                server: AuthServer::Service { backend, .. },
+                ..
             }) => Some(backend),
             _ => None,
         }
@@ -202,7 +224,9 @@ impl HeaderEdit {
     /// None if the name or the value is invalid, or if the header frames the message.
     pub fn new(action: HeaderAction, name: &str, value: &str) -> Option<HeaderEdit> {
         let name = name.to_ascii_lowercase();
-        let is_text = value.bytes().all(|byte| byte == b'\t' || !byte.is_ascii_control());
+        let is_text = value
+            .bytes()
+            .all(|byte| byte == b'\t' || !byte.is_ascii_control());
         let frames = matches!(name.as_str(), "content-length" | "transfer-encoding");
         (is_token(&name) && is_text && !frames).then(|| HeaderEdit {
             name,
@@ -216,8 +240,10 @@ impl User {
     /// Reads `name:hash`, a line of `htpasswd`.
     pub fn parse(line: &str) -> Option<User> {
         let (name, hash) = line.trim().split_once(':')?;
-        (!name.is_empty() && !hash.is_empty())
-            .then(|| User { name: name.to_owned(), hash: Secret::new(hash) })
+        (!name.is_empty() && !hash.is_empty()).then(|| User {
+            name: name.to_owned(),
+            hash: Secret::new(hash),
+        })
     }
 }
 
@@ -248,9 +274,17 @@ impl fmt::Display for Step {
             }
             Step::Allow(networks) => write!(out, "allow only {}", joined(networks, ", ")),
             Step::Deny(networks) => write!(out, "deny {}", joined(networks, ", ")),
-            Step::RateLimit(RateLimit { requests, period, burst, per }) => {
+            Step::RateLimit(RateLimit {
+                requests,
+                period,
+                burst,
+                per,
+            }) => {
                 let period = GoDuration::from(*period);
-                write!(out, "limit {per} to {requests} requests in {period}, in bursts of {burst}")
+                write!(
+                    out,
+                    "limit {per} to {requests} requests in {period}, in bursts of {burst}"
+                )
             }
             Step::InFlightLimit(InFlightLimit { requests_max, per }) => {
                 write!(out, "limit {per} to {requests_max} requests at a time")

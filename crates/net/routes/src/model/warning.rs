@@ -53,7 +53,10 @@ pub enum Problem {
     #[error("the balancer needs the setting {0} for this")]
     NeedsSetting(&'static str),
     #[error("{value:?} is not in the balancer's setting {setting}")]
-    NotAllowed { setting: &'static str, value: String },
+    NotAllowed {
+        setting: &'static str,
+        value: String,
+    },
     #[error("the balancer's setting allowed_hosts gives {host:?} to the service {owner:?}")]
     Reserved { host: String, owner: String },
     #[error("it does not name its hosts, so it gets only those in allowed_hosts")]

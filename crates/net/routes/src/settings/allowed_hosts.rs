@@ -42,8 +42,14 @@ impl AllowedHosts {
 
     /// A service whose own entry has the whole pattern.
     pub fn owner(&self, pattern: &str) -> Option<&str> {
-        let has = |list: &[String]| list.iter().any(|allowed| covers(allowed, host::name(pattern)));
-        self.by_service.iter().find(|(_, list)| has(list)).map(|(service, _)| service.as_str())
+        let has = |list: &[String]| {
+            list.iter()
+                .any(|allowed| covers(allowed, host::name(pattern)))
+        };
+        self.by_service
+            .iter()
+            .find(|(_, list)| has(list))
+            .map(|(service, _)| service.as_str())
     }
 
     /// Matches the hosts that a service may claim. None if there are none.
@@ -63,7 +69,9 @@ impl AllowedHosts {
     /// A plain list of hosts, as a flag gives it, is for all services.
     pub(super) fn read(top: &mut Block<'_>) -> Result<Option<AllowedHosts>, SettingsError> {
         const KEY: &str = "allowed_hosts";
-        let is_list = top.value(KEY).is_some_and(|value| value.get(0).unwrap_or(value).is_string());
+        let is_list = top
+            .value(KEY)
+            .is_some_and(|value| value.get(0).unwrap_or(value).is_string());
         let mut by_service = SortedMap::<String, Vec<String>>::new();
         if is_list {
             by_service.insert("*".to_owned(), top.list(KEY)?);
@@ -92,12 +100,23 @@ impl AllowedHosts {
         let is_narrower = |pattern: &&String| {
             !shared.contains(pattern) && shared.iter().any(|wide| covers(wide, pattern))
         };
-        let reserved = by_service.values().flatten().filter(is_narrower).cloned().collect();
-        Ok(Some(AllowedHosts { by_service, shared, reserved }))
+        let reserved = by_service
+            .values()
+            .flatten()
+            .filter(is_narrower)
+            .cloned()
+            .collect();
+        Ok(Some(AllowedHosts {
+            by_service,
+            shared,
+            reserved,
+        }))
     }
 
     fn own(&self, service: &str) -> &[String] {
-        self.by_service.get(&service.to_ascii_lowercase()).map_or(&[], Vec::as_slice)
+        self.by_service
+            .get(&service.to_ascii_lowercase())
+            .map_or(&[], Vec::as_slice)
     }
 }
 

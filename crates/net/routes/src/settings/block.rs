@@ -40,12 +40,22 @@ pub(super) trait Setting: Sized {
 
 impl<'a> Block<'a> {
     pub fn top(object: &'a Map<String, Value>) -> Block<'a> {
-        let members = object.iter().map(|(key, value)| (key.as_str(), value)).collect();
-        Block { place: String::new(), members, known: BTreeSet::new() }
+        let members = object
+            .iter()
+            .map(|(key, value)| (key.as_str(), value))
+            .collect();
+        Block {
+            place: String::new(),
+            members,
+            known: BTreeSet::new(),
+        }
     }
 
     pub fn error(&self, key: &str, reason: impl Into<String>) -> SettingsError {
-        SettingsError { key: self.place_of(key), reason: reason.into() }
+        SettingsError {
+            key: self.place_of(key),
+            reason: reason.into(),
+        }
     }
 
     pub fn has(&self, key: &str) -> bool {
@@ -58,11 +68,16 @@ impl<'a> Block<'a> {
 
     pub fn value(&mut self, key: &'a str) -> Option<&'a Value> {
         self.known.insert(key);
-        self.members.get(key).copied().filter(|value| !value.is_null())
+        self.members
+            .get(key)
+            .copied()
+            .filter(|value| !value.is_null())
     }
 
     pub fn optional<T: Setting>(&mut self, key: &'a str) -> Result<Option<T>, SettingsError> {
-        self.value(key).map(|value| self.typed(key, value)).transpose()
+        self.value(key)
+            .map(|value| self.typed(key, value))
+            .transpose()
     }
 
     pub fn required<T: Setting>(&mut self, key: &'a str) -> Result<T, SettingsError> {
@@ -76,7 +91,9 @@ impl<'a> Block<'a> {
 
     /// None for an empty string too.
     pub fn text(&mut self, key: &'a str) -> Result<Option<String>, SettingsError> {
-        Ok(self.optional::<String>(key)?.filter(|text| !text.is_empty()))
+        Ok(self
+            .optional::<String>(key)?
+            .filter(|text| !text.is_empty()))
     }
 
     pub fn list<T: Setting>(&mut self, key: &'a str) -> Result<Vec<T>, SettingsError> {
@@ -94,7 +111,9 @@ impl<'a> Block<'a> {
         key: &'a str,
         words: &[(&str, T)],
     ) -> Result<Option<T>, SettingsError> {
-        let Some(text) = self.text(key)? else { return Ok(None) };
+        let Some(text) = self.text(key)? else {
+            return Ok(None);
+        };
         let mut choices = Vec::new();
         for (word, value) in words {
             if *word == text {
@@ -102,29 +121,47 @@ impl<'a> Block<'a> {
             }
             choices.push(*word);
         }
-        Err(self.error(key, format!("must be one of {}, not {text:?}", choices.join(", "))))
+        Err(self.error(
+            key,
+            format!("must be one of {}, not {text:?}", choices.join(", ")),
+        ))
     }
 
     /// An inner block. Repeated ones are merged, unless they set the same key.
     pub fn block(&mut self, key: &'a str) -> Result<Option<Block<'a>>, SettingsError> {
         let value = self.value(key).filter(|value| is_set(value));
-        value.map(|value| self.inner(key, items_of(value))).transpose()
+        value
+            .map(|value| self.inner(key, items_of(value)))
+            .transpose()
     }
 
     pub fn blocks(&mut self, key: &'a str) -> Result<Vec<Block<'a>>, SettingsError> {
-        let items = self.value(key).map(items_of).unwrap_or_default().chunks(1).enumerate();
-        items.map(|(position, item)| self.inner(&format!("{key}[{position}]"), item)).collect()
+        let items = self
+            .value(key)
+            .map(items_of)
+            .unwrap_or_default()
+            .chunks(1)
+            .enumerate();
+        items
+            .map(|(position, item)| self.inner(&format!("{key}[{position}]"), item))
+            .collect()
     }
 
     /// An inner block whose keys are the user's, and whose values are strings.
     pub fn pairs(&mut self, key: &'a str) -> Result<Vec<(&'a str, String)>, SettingsError> {
-        let Some(mut inner) = self.block(key)? else { return Ok(Vec::new()) };
+        let Some(mut inner) = self.block(key)? else {
+            return Ok(Vec::new());
+        };
         let names = inner.keys().into_iter();
-        names.map(|name| Ok((name, inner.optional(name)?.unwrap_or_default()))).collect()
+        names
+            .map(|name| Ok((name, inner.optional(name)?.unwrap_or_default())))
+            .collect()
     }
 
     pub fn check_url(&self, key: &str, url: &str) -> Result<(), SettingsError> {
-        let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
+        let rest = url
+            .strip_prefix("http://")
+            .or_else(|| url.strip_prefix("https://"));
         let has_host = rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'));
         match has_host && url.bytes().all(|byte| byte.is_ascii_graphic()) {
             true => Ok(()),
@@ -139,13 +176,20 @@ impl<'a> Block<'a> {
         };
         Err(match nearest(key, self.known.iter().copied()).first() {
             Some(known) => self.error(key, format!("is unknown; did you mean {known}?")),
-            None => self.error(key, format!("is unknown; use {}", joined(&self.known, ", "))),
+            None => self.error(
+                key,
+                format!("is unknown; use {}", joined(&self.known, ", ")),
+            ),
         })
     }
 
     /// A key that is missing has often been misspelled.
     fn missing(&self, key: &str) -> SettingsError {
-        let unread = self.members.keys().copied().filter(|other| !self.known.contains(other));
+        let unread = self
+            .members
+            .keys()
+            .copied()
+            .filter(|other| !self.known.contains(other));
         match nearest(key, unread).first() {
             Some(other) => self.error(key, format!("is missing; is {other} meant to be {key}?")),
             None => self.error(key, "is missing"),
@@ -157,10 +201,15 @@ impl<'a> Block<'a> {
     }
 
     fn inner(&self, key: &str, objects: &'a [Value]) -> Result<Block<'a>, SettingsError> {
-        let mut inner =
-            Block { place: self.place_of(key), members: SortedMap::new(), known: BTreeSet::new() };
+        let mut inner = Block {
+            place: self.place_of(key),
+            members: SortedMap::new(),
+            known: BTreeSet::new(),
+        };
         for object in objects {
-            let object = object.as_object().ok_or_else(|| self.error(key, "must be a block"))?;
+            let object = object
+                .as_object()
+                .ok_or_else(|| self.error(key, "must be a block"))?;
             for (name, value) in object {
                 if inner.members.insert(name, value).is_some() {
                     return Err(inner.error(name, "is set twice"));
@@ -171,7 +220,11 @@ impl<'a> Block<'a> {
     }
 
     fn place_of(&self, key: &str) -> String {
-        let dot = if self.place.is_empty() || key.is_empty() { "" } else { "." };
+        let dot = if self.place.is_empty() || key.is_empty() {
+            ""
+        } else {
+            "."
+        };
         format!("{}{dot}{key}", self.place)
     }
 }
@@ -260,5 +313,7 @@ pub(super) fn is_set(value: &Value) -> bool {
 }
 
 fn items_of(value: &Value) -> &[Value] {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+    value
+        .as_array()
+        .map_or(std::slice::from_ref(value), Vec::as_slice)
 }

@@ -70,8 +70,10 @@ impl TlsSettings {
             certificates.push(CertificateFiles::read(&mut block)?);
             block.finish()?;
         }
-        let is_required =
-            top.choice("client_certificates", &[("optional", false), ("required", true)])?;
+        let is_required = top.choice(
+            "client_certificates",
+            &[("optional", false), ("required", true)],
+        )?;
         let settings = TlsSettings {
             certificates,
             certificate_dir: top.text("certificate_dir")?,
@@ -103,10 +105,15 @@ impl CertificateFiles {
 
 impl AcmeSettings {
     fn read(mut block: Block<'_>) -> Result<AcmeSettings, SettingsError> {
-        let challenges = [("http-01", Challenge::Http01), ("tls-alpn-01", Challenge::TlsAlpn01)];
+        let challenges = [
+            ("http-01", Challenge::Http01),
+            ("tls-alpn-01", Challenge::TlsAlpn01),
+        ];
         let settings = AcmeSettings {
             email: block.text("email")?,
-            directory: block.text("directory")?.unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
+            directory: block
+                .text("directory")?
+                .unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
             ca_file: block.text("ca_file")?,
             challenge: block.choice("challenge", &challenges)?,
             external_account: ExternalAccount::read(&mut block)?,
@@ -120,7 +127,10 @@ impl AcmeSettings {
             return Err(block.error("max_new_certificates", reason));
         }
         block.check_url("directory", &settings.directory)?;
-        let refusal = block.error("accept_terms", "must be true, to accept the terms of the CA");
+        let refusal = block.error(
+            "accept_terms",
+            "must be true, to accept the terms of the CA",
+        );
         let accepts = block.flag("accept_terms")?;
         block.finish()?;
         if accepts { Ok(settings) } else { Err(refusal) }
@@ -139,11 +149,15 @@ impl ExternalAccount {
 }
 
 fn read_key_prefix(block: &mut Block<'_>) -> Result<String, SettingsError> {
-    let prefix = block.text("key_prefix")?.unwrap_or_else(|| KEY_PREFIX_DEFAULT.to_owned());
+    let prefix = block
+        .text("key_prefix")?
+        .unwrap_or_else(|| KEY_PREFIX_DEFAULT.to_owned());
     let prefix = prefix.strip_suffix('/').unwrap_or(&prefix);
     let is_plain = |part: &str| {
         !part.trim_matches('.').is_empty()
-            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+            && part
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
     };
     if !prefix.split('/').all(is_plain) {
         let reason = "must be a path of letters, digits and -_., such as \"tribune/acme/\"";

@@ -11,15 +11,24 @@ use crate::model::{
 pub(crate) fn warnings(settings: &Settings) -> Vec<Warning> {
     let mut found = Vec::new();
     for route in &settings.routes {
-        let Origin::Settings { position } = route.origin else { continue };
-        let mut earlier = settings.routes.iter().take(position.min(COMPARED_ROUTES_MAX));
+        let Origin::Settings { position } = route.origin else {
+            continue;
+        };
+        let mut earlier = settings
+            .routes
+            .iter()
+            .take(position.min(COMPARED_ROUTES_MAX));
         let hidden = earlier.position(|other| hides(other, route)).map(|other| {
             format!("routes[{other}] comes first and takes all its requests, so move it up")
         });
         let doubt = slip(&route.condition).map(str::to_owned).or(hidden);
         found.extend(doubt.map(|doubt| warning(format!("routes[{position}]"), doubt)));
     }
-    let hosts = settings.tags.allowed_hosts.iter().flat_map(|hosts| hosts.patterns());
+    let hosts = settings
+        .tags
+        .allowed_hosts
+        .iter()
+        .flat_map(|hosts| hosts.patterns());
     for pattern in hosts.filter(|pattern| pattern.contains(',')) {
         let doubt = format!("{pattern:?} matches no host, so write a list instead of commas");
         found.push(warning("allowed_hosts".to_owned(), doubt));
@@ -29,7 +38,12 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<Warning> {
 
 fn warning(subject: String, doubt: String) -> Warning {
     let problem = Problem::Doubtful(doubt);
-    Warning { service: String::new(), subject, problem, effect: Effect::Served }
+    Warning {
+        service: String::new(),
+        subject,
+        problem,
+        effect: Effect::Served,
+    }
 }
 
 fn slip(condition: &Condition) -> Option<&'static str> {
@@ -71,7 +85,8 @@ fn covers(wide: &Condition, narrow: &Condition) -> bool {
             host::matches(pattern, name)
         }
         (Path(PathMatch::Below(prefix)), Path(PathMatch::Below(path) | PathMatch::Exact(path))) => {
-            path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            path.strip_prefix(prefix)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         }
         _ => wide == narrow,
     }

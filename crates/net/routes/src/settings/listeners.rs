@@ -46,23 +46,39 @@ impl Setting for SocketAddr {
 }
 
 pub(super) fn read(top: &mut Block<'_>, tls: &TlsSettings) -> Result<Vec<Listener>, SettingsError> {
-    let is_tcp = top.choice("protocol", &[("http", false), ("tcp", true)])?.unwrap_or(false);
+    let is_tcp = top
+        .choice("protocol", &[("http", false), ("tcp", true)])?
+        .unwrap_or(false);
     let mut further = Vec::new();
     if top.has("listen_https") {
         if !tls.has_certificates() {
             return Err(top.error("listen_https", NEEDS_CERTIFICATE));
         }
         let address = top.required("listen_https")?;
-        further.push(Listener { name: Listener::HTTPS.to_owned(), address, is_tcp, has_tls: true });
+        further.push(Listener {
+            name: Listener::HTTPS.to_owned(),
+            address,
+            is_tcp,
+            has_tls: true,
+        });
     }
     for mut block in top.blocks("listeners")? {
-        let kinds = [("http", (false, false)), ("https", (false, true)), ("tcp", (true, false))];
+        let kinds = [
+            ("http", (false, false)),
+            ("https", (false, true)),
+            ("tcp", (true, false)),
+        ];
         let (is_tcp, has_tls) = block.choice("protocol", &kinds)?.unwrap_or_default();
         if has_tls && !tls.has_certificates() {
             return Err(block.error("protocol", NEEDS_CERTIFICATE));
         }
         let (name, address) = (block.required("name")?, block.required("listen")?);
-        further.push(Listener { name, address, is_tcp, has_tls });
+        further.push(Listener {
+            name,
+            address,
+            is_tcp,
+            has_tls,
+        });
         block.finish()?;
     }
     let mut all = Vec::new();
@@ -71,11 +87,19 @@ pub(super) fn read(top: &mut Block<'_>, tls: &TlsSettings) -> Result<Vec<Listene
         let has_tls = !top.has("listen_https")
             && (top.has("cert_file") || tls.has_files() && !further.iter().any(can_decrypt));
         let address = top.required("listen")?;
-        all.push(Listener { name: Listener::HTTP.to_owned(), address, is_tcp, has_tls });
+        all.push(Listener {
+            name: Listener::HTTP.to_owned(),
+            address,
+            is_tcp,
+            has_tls,
+        });
     }
     for listener in further {
         let Listener { name, address, .. } = &listener;
-        if all.iter().any(|other| other.name.eq_ignore_ascii_case(name)) {
+        if all
+            .iter()
+            .any(|other| other.name.eq_ignore_ascii_case(name))
+        {
             return Err(top.error("listeners", format!("has a second listener named {name:?}")));
         }
         if address.port() != 0 && all.iter().any(|other| other.address == *address) {
@@ -83,7 +107,11 @@ pub(super) fn read(top: &mut Block<'_>, tls: &TlsSettings) -> Result<Vec<Listene
         }
         all.push(listener);
     }
-    if tls.acme.is_some() && !all.iter().any(|listener| listener.has_tls || listener.is_tcp) {
+    if tls.acme.is_some()
+        && !all
+            .iter()
+            .any(|listener| listener.has_tls || listener.is_tcp)
+    {
         return Err(top.error("acme", "needs listen_https"));
     }
     Ok(all)
@@ -94,15 +122,25 @@ pub(super) fn https_port(
     top: &mut Block<'_>,
     listeners: &[Listener],
 ) -> Result<Option<u16>, SettingsError> {
-    let own = listeners.iter().find(|listener| listener.carries(Transport::Https));
-    Ok(top.optional("public_https_port")?.or(own.map(|listener| listener.address.port())))
+    let own = listeners
+        .iter()
+        .find(|listener| listener.carries(Transport::Https));
+    Ok(top
+        .optional("public_https_port")?
+        .or(own.map(|listener| listener.address.port())))
 }
 
 pub(super) fn find<'a>(listeners: &'a [Listener], name: &str) -> Option<&'a Listener> {
     if let Some(port) = name.strip_prefix(':') {
-        return listeners.iter().find(|listener| port.parse() == Ok(listener.address.port()));
+        return listeners
+            .iter()
+            .find(|listener| port.parse() == Ok(listener.address.port()));
     }
-    let named = |name: &str| listeners.iter().find(|other| other.name.eq_ignore_ascii_case(name));
+    let named = |name: &str| {
+        listeners
+            .iter()
+            .find(|other| other.name.eq_ignore_ascii_case(name))
+    };
     named(name).or_else(|| match name.to_ascii_lowercase().as_str() {
         "web" => named(Listener::HTTP),
         "websecure" | "https" => {

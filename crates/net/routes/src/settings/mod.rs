@@ -86,13 +86,19 @@ impl Settings {
     pub fn is_used_by(block: &Value) -> bool {
         let is_new = |route: &Value| {
             let is_old = |key: &String| matches!(key.as_str(), "host" | "path" | "service");
-            route.as_object().is_some_and(|route| !route.keys().all(is_old))
+            route
+                .as_object()
+                .is_some_and(|route| !route.keys().all(is_old))
         };
         let has_new_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(is_new),
             other => other.is_some_and(Value::is_object),
         };
-        has_new_routes || KEYS.iter().filter_map(|key| block.get(key)).any(block::is_set)
+        has_new_routes
+            || KEYS
+                .iter()
+                .filter_map(|key| block.get(key))
+                .any(block::is_set)
     }
 
     /// Reads a block, in which a repeated key has the list of its values.
@@ -101,7 +107,10 @@ impl Settings {
     /// The first setting of a front door that cannot be used.
     pub fn split(block: &Value) -> Result<SplitBlock, SettingsError> {
         let Some(all) = block.as_object() else {
-            return Ok(SplitBlock { front_door: None, rest: block.clone() });
+            return Ok(SplitBlock {
+                front_door: None,
+                rest: block.clone(),
+            });
         };
         refuse_typos(all)?;
         let is_used = Settings::is_used_by(block);
@@ -109,16 +118,28 @@ impl Settings {
         let others = all.iter().filter(|(key, _)| !is_ours(key));
         let mut rest = Map::from_iter(others.map(|(key, value)| (key.clone(), value.clone())));
         if !is_used {
-            return Ok(SplitBlock { front_door: None, rest: rest.into() });
+            return Ok(SplitBlock {
+                front_door: None,
+                rest: rest.into(),
+            });
         }
         let settings = Settings::read(&mut Block::top(all))?;
-        let address = settings.listeners.first().map(|listener| listener.address.to_string());
-        for (key, value) in [("listen", address.as_deref()), ("service", Some(NO_SERVICE))] {
+        let address = settings
+            .listeners
+            .first()
+            .map(|listener| listener.address.to_string());
+        for (key, value) in [
+            ("listen", address.as_deref()),
+            ("service", Some(NO_SERVICE)),
+        ] {
             if !rest.get(key).is_some_and(block::is_set) {
                 rest.insert(key.to_owned(), value.into());
             }
         }
-        Ok(SplitBlock { front_door: Some(settings), rest: rest.into() })
+        Ok(SplitBlock {
+            front_door: Some(settings),
+            rest: rest.into(),
+        })
     }
 
     /// Finds a listener by its name, by Traefik's usual name for it, or by a port such as `:3306`.
@@ -128,8 +149,13 @@ impl Settings {
 
     /// The redirect that comes before all routes on a listener. Only `listen` has one.
     pub fn https_redirect(&self, listener: &str) -> Option<Redirect> {
-        let port = self.https_redirect_port.filter(|_| listener == Listener::HTTP)?;
-        Some(Redirect { target: RedirectTarget::Https { port }, status: RedirectStatus::Permanent })
+        let port = self
+            .https_redirect_port
+            .filter(|_| listener == Listener::HTTP)?;
+        Some(Redirect {
+            target: RedirectTarget::Https { port },
+            status: RedirectStatus::Permanent,
+        })
     }
 
     fn read(block: &mut Block<'_>) -> Result<Settings, SettingsError> {
@@ -173,11 +199,12 @@ impl TagSettings {
     /// True if tags may send the headers of requests to this URL.
     pub fn allows_auth_url(&self, url: &str) -> bool {
         self.allowed_auth_urls.iter().any(|allowed| {
-            url.strip_prefix(allowed.trim_end_matches('/')).is_some_and(|rest| {
-                let path = rest.split('?').next().unwrap_or_default();
-                let may_climb = path.contains("..") || path.contains(['%', '\\']);
-                (path.is_empty() || path.starts_with('/')) && !may_climb
-            })
+            url.strip_prefix(allowed.trim_end_matches('/'))
+                .is_some_and(|rest| {
+                    let path = rest.split('?').next().unwrap_or_default();
+                    let may_climb = path.contains("..") || path.contains(['%', '\\']);
+                    (path.is_empty() || path.starts_with('/')) && !may_climb
+                })
         })
     }
 
@@ -203,7 +230,9 @@ impl TagSettings {
         }
         Ok(TagSettings {
             fabio_prefix: block.text("fabio_prefix")?.unwrap_or(usual.fabio_prefix),
-            traefik_prefix: block.text("traefik_prefix")?.unwrap_or(usual.traefik_prefix),
+            traefik_prefix: block
+                .text("traefik_prefix")?
+                .unwrap_or(usual.traefik_prefix),
             traefik_default_rule: block
                 .text("traefik_default_rule")?
                 .unwrap_or(usual.traefik_default_rule),

@@ -32,7 +32,9 @@ pub struct TracingSettings {
 
 impl AccessLogSettings {
     pub(super) fn read(top: &mut Block<'_>) -> Result<Option<AccessLogSettings>, SettingsError> {
-        let Some(mut block) = top.block("access_log")? else { return Ok(None) };
+        let Some(mut block) = top.block("access_log")? else {
+            return Ok(None);
+        };
         let formats = [("text", LogFormat::Text), ("json", LogFormat::Json)];
         let settings = AccessLogSettings {
             path: block.text("path")?.unwrap_or_else(|| "-".to_owned()),
@@ -44,13 +46,17 @@ impl AccessLogSettings {
 
 impl TracingSettings {
     pub(super) fn read(top: &mut Block<'_>) -> Result<Option<TracingSettings>, SettingsError> {
-        let Some(mut block) = top.block("tracing")? else { return Ok(None) };
+        let Some(mut block) = top.block("tracing")? else {
+            return Ok(None);
+        };
         let headers = block.pairs("headers")?.into_iter();
         let settings = TracingSettings {
             otlp_endpoint: block.required("otlp_endpoint")?,
             sample: block.optional("sample")?.unwrap_or(1.0),
             service_name: block.text("service_name")?,
-            headers: headers.map(|(name, value)| (name.to_owned(), Secret::new(&value))).collect(),
+            headers: headers
+                .map(|(name, value)| (name.to_owned(), Secret::new(&value)))
+                .collect(),
             ca_file: block.text("ca_file")?,
         };
         block.check_url("otlp_endpoint", &settings.otlp_endpoint)?;

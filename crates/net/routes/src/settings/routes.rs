@@ -27,7 +27,11 @@ pub(super) fn read(
     https_port: Option<u16>,
 ) -> Result<Vec<Route>, SettingsError> {
     let service = top.text("service")?.unwrap_or_default();
-    let fallback = BackendKey { service, subset: subset(top)?, ..BackendKey::default() };
+    let fallback = BackendKey {
+        service,
+        subset: subset(top)?,
+        ..BackendKey::default()
+    };
     let is_unused = fallback.service.is_empty() && fallback.subset != Subset::All;
     if is_unused && settings.routes_from_tags {
         let reason = "and filter do not select the services with routing tags; use allowed_hosts";
@@ -36,7 +40,11 @@ pub(super) fn read(
     if is_unused && !top.has("routes") {
         return Err(top.error("tags", "and filter have no effect without service"));
     }
-    let reader = RouteReader { settings, https_port, fallback };
+    let reader = RouteReader {
+        settings,
+        https_port,
+        fallback,
+    };
     let blocks = top.blocks("routes")?.into_iter().enumerate();
     let routes = blocks.map(|(position, block)| reader.route(block, position));
     let mut routes = routes.collect::<Result<Vec<Route>, SettingsError>>()?;
@@ -63,20 +71,38 @@ impl RouteReader<'_> {
             action: action.clone(),
         };
         let mut routes = Vec::new();
-        for listener in self.settings.listeners.iter().filter(|listener| listener.is_tcp) {
+        for listener in self
+            .settings
+            .listeners
+            .iter()
+            .filter(|listener| listener.is_tcp)
+        {
             if [Listener::HTTP, Listener::HTTPS].contains(&listener.name.as_str()) {
-                let transport =
-                    if listener.has_tls { Transport::TlsTerminated } else { Transport::Tcp };
+                let transport = if listener.has_tls {
+                    Transport::TlsTerminated
+                } else {
+                    Transport::Tcp
+                };
                 routes.push(route(transport, vec![listener.name.clone()]));
             }
         }
-        if routes.is_empty() { vec![route(Transport::HttpOrHttps, Vec::new())] } else { routes }
+        if routes.is_empty() {
+            vec![route(Transport::HttpOrHttps, Vec::new())]
+        } else {
+            routes
+        }
     }
 
     fn route(&self, mut block: Block<'_>, position: usize) -> Result<Route, SettingsError> {
         let transport = block.choice("protocol", &TRANSPORTS)?.unwrap_or_default();
-        if let Some(key) = HTTP_KEYS.iter().find(|key| transport.is_tcp() && block.has(key)) {
-            return Err(block.error(key, format!("does not work with protocol = \"{transport}\"")));
+        if let Some(key) = HTTP_KEYS
+            .iter()
+            .find(|key| transport.is_tcp() && block.has(key))
+        {
+            return Err(block.error(
+                key,
+                format!("does not work with protocol = \"{transport}\""),
+            ));
         }
         if transport == Transport::Tcp && block.has("host") {
             return Err(block.error("host", "needs protocol = \"tls\" or \"passthrough\""));
@@ -88,7 +114,10 @@ impl RouteReader<'_> {
             steps.extend_from_slice(self.settings.middlewares.get(&name).ok_or_else(unknown)?);
         }
         steps.extend(steps::read(&mut block, path.as_deref(), self.https_port)?);
-        if let Some(step) = steps.iter().find(|step| transport.is_tcp() && !step.fits_tcp()) {
+        if let Some(step) = steps
+            .iter()
+            .find(|step| transport.is_tcp() && !step.fits_tcp())
+        {
             return Err(block.error("", format!("is a TCP route, which cannot do this: {step}")));
         }
         let listeners = self.listeners(&mut block, transport)?;
@@ -116,11 +145,24 @@ impl RouteReader<'_> {
     ) -> Result<Vec<String>, SettingsError> {
         let mut names = Vec::new();
         for name in block.list::<String>("listeners")? {
-            let found = self.settings.listener(&name).filter(|found| found.carries(transport));
+            let found = self
+                .settings
+                .listener(&name)
+                .filter(|found| found.carries(transport));
             let reason = || format!("has {name:?}, which is not a listener for {transport}");
-            names.push(found.ok_or_else(|| block.error("listeners", reason()))?.name.clone());
+            names.push(
+                found
+                    .ok_or_else(|| block.error("listeners", reason()))?
+                    .name
+                    .clone(),
+            );
         }
-        if !self.settings.listeners.iter().any(|listener| listener.carries(transport)) {
+        if !self
+            .settings
+            .listeners
+            .iter()
+            .any(|listener| listener.carries(transport))
+        {
             return Err(block.error("", format!("needs a listener for {transport}")));
         }
         names.order();
@@ -140,7 +182,11 @@ impl RouteReader<'_> {
             return Err(block.error("client_certificate", reason));
         }
         let wants_acme = block.optional("acme")?.unwrap_or(true);
-        Ok(TlsNeeds { needs_client_certificate, wants_acme, ..TlsNeeds::default() })
+        Ok(TlsNeeds {
+            needs_client_certificate,
+            wants_acme,
+            ..TlsNeeds::default()
+        })
     }
 
     fn action(&self, block: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
@@ -155,7 +201,11 @@ impl RouteReader<'_> {
             }
             inner.finish()?;
             percent_sum += u64::from(percent);
-            splits.push(Split { backend, share: Share::Weight(percent), rewrites: Vec::new() });
+            splits.push(Split {
+                backend,
+                share: Share::Weight(percent),
+                rewrites: Vec::new(),
+            });
         }
         if !splits.is_empty() && percent_sum != 100 {
             return Err(block.error("split", format!("must add up to 100, not {percent_sum}")));
@@ -164,10 +214,14 @@ impl RouteReader<'_> {
             splits = Forward::to(backend).splits;
         }
         let sticky = sticky_cookie(block)?;
-        let unused = FORWARD_KEYS.iter().find(|key| splits.is_empty() && block.has(key));
+        let unused = FORWARD_KEYS
+            .iter()
+            .find(|key| splits.is_empty() && block.has(key));
         let unused = unused.map(|key| block.error(key, "has no effect without service or split"));
         let forward = (!splits.is_empty()).then_some(Action::Forward(Forward { splits, sticky }));
-        let mut actions = [forward, redirect(block)?, respond(block)?].into_iter().flatten();
+        let mut actions = [forward, redirect(block)?, respond(block)?]
+            .into_iter()
+            .flatten();
         match (actions.next(), actions.next(), unused) {
             (_, Some(_), _) => Err(block.error("", "can only forward, or redirect, or respond")),
             (Some(_), _, Some(unused)) => Err(unused),
@@ -181,7 +235,9 @@ impl RouteReader<'_> {
         block: &mut Block<'_>,
         inherited: &BackendKey,
     ) -> Result<BackendKey, SettingsError> {
-        let service = block.text("service")?.unwrap_or_else(|| inherited.service.clone());
+        let service = block
+            .text("service")?
+            .unwrap_or_else(|| inherited.service.clone());
         let subset = match subset(block)? {
             Subset::All if service == inherited.service || inherited.service.is_empty() => {
                 inherited.subset.clone()
@@ -205,14 +261,23 @@ impl RouteReader<'_> {
                 own => own,
             },
             port: block.optional("port")?.or(inherited.port),
-            protocol: block.choice("instance_protocol", &PROTOCOLS)?.unwrap_or(inherited.protocol),
-            skips_verify: block.optional("instance_skip_verify")?.unwrap_or(inherited.skips_verify),
+            protocol: block
+                .choice("instance_protocol", &PROTOCOLS)?
+                .unwrap_or(inherited.protocol),
+            skips_verify: block
+                .optional("instance_skip_verify")?
+                .unwrap_or(inherited.skips_verify),
             host,
-            proxy_protocol: block.choice("proxy_protocol", &versions)?.or(inherited.proxy_protocol),
+            proxy_protocol: block
+                .choice("proxy_protocol", &versions)?
+                .or(inherited.proxy_protocol),
             is_mesh: block.optional("mesh")?.unwrap_or(inherited.is_mesh),
         };
         if backend.is_mesh && self.settings.mesh_service.is_none() {
-            return Err(block.error("mesh", "needs mesh_service, the balancer's name in the mesh"));
+            return Err(block.error(
+                "mesh",
+                "needs mesh_service, the balancer's name in the mesh",
+            ));
         }
         Ok(backend)
     }
@@ -221,7 +286,10 @@ impl RouteReader<'_> {
 fn subset(block: &mut Block<'_>) -> Result<Subset, SettingsError> {
     Ok(match (block.list("tags")?, block.text("filter")?) {
         (tags, None) if tags.is_empty() => Subset::All,
-        (tags, filter) => Subset::Selected { tags, filter: filter.unwrap_or_default() },
+        (tags, filter) => Subset::Selected {
+            tags,
+            filter: filter.unwrap_or_default(),
+        },
     })
 }
 
@@ -230,12 +298,23 @@ fn condition(block: &mut Block<'_>, path: Option<&str>) -> Result<Condition, Set
     let mut hosts: Vec<String> = block.list("host")?;
     hosts.retain(|pattern| !pattern.is_empty());
     if !hosts.is_empty() {
-        parts.push(Condition::any(hosts.iter().map(|pattern| Condition::host(pattern))));
+        parts.push(Condition::any(
+            hosts.iter().map(|pattern| Condition::host(pattern)),
+        ));
     }
     parts.extend(block.optional("host_regex")?.map(Condition::HostRegex));
     parts.extend(path.map(Condition::path_below));
-    parts.extend(block.text("exact_path")?.map(|path| Condition::path_exact(&path)));
-    parts.extend(block.optional("path_regex")?.map(PathMatch::Regex).map(Condition::Path));
+    parts.extend(
+        block
+            .text("exact_path")?
+            .map(|path| Condition::path_exact(&path)),
+    );
+    parts.extend(
+        block
+            .optional("path_regex")?
+            .map(PathMatch::Regex)
+            .map(Condition::Path),
+    );
     let methods: Vec<String> = block.list("methods")?;
     if !methods.is_empty() {
         let method = |name: &String| Condition::Method(name.to_ascii_uppercase());
@@ -249,10 +328,16 @@ fn condition(block: &mut Block<'_>, path: Option<&str>) -> Result<Condition, Set
         if !is_token(name) {
             return Err(block.error("headers", format!("has {name:?}, which is not a header")));
         }
-        parts.push(Condition::Header { name: name.to_ascii_lowercase(), value: test(value) });
+        parts.push(Condition::Header {
+            name: name.to_ascii_lowercase(),
+            value: test(value),
+        });
     }
     for (name, value) in block.pairs("query")? {
-        parts.push(Condition::Query { name: name.to_owned(), value: test(value) });
+        parts.push(Condition::Query {
+            name: name.to_owned(),
+            value: test(value),
+        });
     }
     if block.value("clients").is_some() {
         parts.push(Condition::Client(block.list("clients")?));
@@ -263,13 +348,21 @@ fn condition(block: &mut Block<'_>, path: Option<&str>) -> Result<Condition, Set
 fn redirect(route: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
     if let Some(Value::String(url)) = route.value("redirect") {
         let target = RedirectTarget::Template(url.clone());
-        let redirect = Redirect { target, status: RedirectStatus::Temporary };
+        let redirect = Redirect {
+            target,
+            status: RedirectStatus::Temporary,
+        };
         return Ok((!url.is_empty()).then_some(Action::Redirect(redirect)));
     }
-    let Some(mut block) = route.block("redirect")? else { return Ok(None) };
+    let Some(mut block) = route.block("redirect")? else {
+        return Ok(None);
+    };
     let replacement = block.required("to")?;
     let target = match block.optional("regex")? {
-        Some(pattern) => RedirectTarget::Regex { pattern, replacement },
+        Some(pattern) => RedirectTarget::Regex {
+            pattern,
+            replacement,
+        },
         None => RedirectTarget::Template(replacement),
     };
     let status = match block.optional("status")? {
@@ -277,26 +370,39 @@ fn redirect(route: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
         Some(status @ (301..=303 | 307 | 308)) => RedirectStatus::Fixed(status),
         Some(_) => return Err(block.error("status", "must be 301, 302, 303, 307 or 308")),
     };
-    block.finish().map(|()| Some(Action::Redirect(Redirect { target, status })))
+    block
+        .finish()
+        .map(|()| Some(Action::Redirect(Redirect { target, status })))
 }
 
 fn respond(route: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
-    let Some(mut block) = route.block("respond")? else { return Ok(None) };
+    let Some(mut block) = route.block("respond")? else {
+        return Ok(None);
+    };
     let status = block.optional("status")?.unwrap_or(200);
     if !(200..600).contains(&status) {
         return Err(block.error("status", "must be from 200 to 599"));
     }
     let body = block.text("body")?.unwrap_or_default();
-    block.finish().map(|()| Some(Action::Respond { status, body }))
+    block
+        .finish()
+        .map(|()| Some(Action::Respond { status, body }))
 }
 
 /// It is a name, or a block with a name.
 fn sticky_cookie(route: &mut Block<'_>) -> Result<Option<StickyCookie>, SettingsError> {
     let cookie = if let Some(Value::String(name)) = route.value("sticky_cookie") {
-        StickyCookie { name: name.clone(), is_http_only: true, ..StickyCookie::default() }
+        StickyCookie {
+            name: name.clone(),
+            is_http_only: true,
+            ..StickyCookie::default()
+        }
     } else if let Some(mut block) = route.block("sticky_cookie")? {
-        let sites =
-            [("none", SameSite::None), ("lax", SameSite::Lax), ("strict", SameSite::Strict)];
+        let sites = [
+            ("none", SameSite::None),
+            ("lax", SameSite::Lax),
+            ("strict", SameSite::Strict),
+        ];
         let cookie = StickyCookie {
             name: block.required("name")?,
             is_secure: block.flag("secure")?,
@@ -311,7 +417,11 @@ fn sticky_cookie(route: &mut Block<'_>) -> Result<Option<StickyCookie>, Settings
     } else {
         return Ok(None);
     };
-    let mut attributes = cookie.path.iter().chain(&cookie.domain).flat_map(|text| text.bytes());
+    let mut attributes = cookie
+        .path
+        .iter()
+        .chain(&cookie.domain)
+        .flat_map(|text| text.bytes());
     if !is_token(&cookie.name) || attributes.any(|byte| !byte.is_ascii_graphic() || byte == b';') {
         return Err(route.error("sticky_cookie", "has a character that a cookie cannot have"));
     }

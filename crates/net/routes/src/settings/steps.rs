@@ -20,9 +20,13 @@ pub(super) fn read_named(
     https_port: Option<u16>,
 ) -> Result<SortedMap<String, Vec<Step>>, SettingsError> {
     let mut named = SortedMap::new();
-    let Some(mut all) = top.block("middlewares")? else { return Ok(named) };
+    let Some(mut all) = top.block("middlewares")? else {
+        return Ok(named);
+    };
     for name in all.keys() {
-        let mut block = all.block(name)?.ok_or_else(|| all.error(name, "must be a block"))?;
+        let mut block = all
+            .block(name)?
+            .ok_or_else(|| all.error(name, "must be a block"))?;
         named.insert(name.to_owned(), read(&mut block, None, https_port)?);
         block.finish()?;
     }
@@ -45,17 +49,33 @@ pub(super) fn read(
     if block.flag("redirect_to_https")? {
         let port = https_port.ok_or_else(|| block.error("redirect_to_https", "needs listen_https"));
         let target = RedirectTarget::Https { port: port? };
-        steps.push(Step::Redirect(Redirect { target, status: RedirectStatus::Permanent }));
+        steps.push(Step::Redirect(Redirect {
+            target,
+            status: RedirectStatus::Permanent,
+        }));
     }
     steps.extend(block.block("rate_limit")?.map(rate_limit).transpose()?);
     steps.extend(block.optional("max_in_flight")?.map(|requests_max| {
-        Step::InFlightLimit(InFlightLimit { requests_max, per: LimitKey::Route })
+        Step::InFlightLimit(InFlightLimit {
+            requests_max,
+            per: LimitKey::Route,
+        })
     }));
-    steps.extend(block.optional("max_body_bytes")?.map(|bytes_max| Step::BodyLimit { bytes_max }));
+    steps.extend(
+        block
+            .optional("max_body_bytes")?
+            .map(|bytes_max| Step::BodyLimit { bytes_max }),
+    );
     steps.extend(block.block("basic_auth")?.map(basic_auth).transpose()?);
     steps.extend(block.block("forward_auth")?.map(forward_auth).transpose()?);
     steps.extend(rewrites(block, path)?.into_iter().map(Step::Rewrite));
-    steps.extend(block.block("request_headers")?.map(edits).transpose()?.map(Step::RequestHeaders));
+    steps.extend(
+        block
+            .block("request_headers")?
+            .map(edits)
+            .transpose()?
+            .map(Step::RequestHeaders),
+    );
     let response = block.block("response_headers")?.map(edits).transpose()?;
     steps.extend(response.map(Step::ResponseHeaders));
     Ok(steps)
@@ -74,7 +94,9 @@ fn rate_limit(mut block: Block<'_>) -> Result<Step, SettingsError> {
 
 fn basic_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
     let auth = BasicAuth {
-        realm: block.text("realm")?.unwrap_or_else(|| "Restricted".to_owned()),
+        realm: block
+            .text("realm")?
+            .unwrap_or_else(|| "Restricted".to_owned()),
         users: block.list("users")?,
         users_file: block.text("users_file")?,
         removes_header: block.flag("remove_header")?,
@@ -89,14 +111,23 @@ fn basic_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
 }
 
 fn forward_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
-    let server = match (block.text("url")?, block.text("service")?, block.text("path")?) {
-        (Some(url), None, None) => block.check_url("url", &url).map(|()| AuthServer::Url(url))?,
+    let server = match (
+        block.text("url")?,
+        block.text("service")?,
+        block.text("path")?,
+    ) {
+        (Some(url), None, None) => block
+            .check_url("url", &url)
+            .map(|()| AuthServer::Url(url))?,
         (None, Some(service), path) => {
             let path = path.unwrap_or_else(|| "/".to_owned());
             if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
                 return Err(block.error("path", "must start with a slash, and have no spaces"));
             }
-            AuthServer::Service { backend: BackendKey::of(&service), path }
+            AuthServer::Service {
+                backend: BackendKey::of(&service),
+                path,
+            }
         }
         _ => return Err(block.error("", "needs either url, or service with an optional path")),
     };
@@ -127,14 +158,20 @@ fn rewrites(block: &mut Block<'_>, path: Option<&str>) -> Result<Vec<Rewrite>, S
             return Err(block.error("replace_prefix", "cannot be combined with strip_prefix"));
         }
         let prefix = own_path(block, "replace_prefix")?;
-        rewrites.push(Rewrite::ReplacePrefix { prefix, replacement });
+        rewrites.push(Rewrite::ReplacePrefix {
+            prefix,
+            replacement,
+        });
     }
     // The path `/` leaves nothing to strip.
     let stripped = Vec::from_iter(stripped.into_iter().filter(|prefix| !prefix.is_empty()));
     rewrites.extend((!stripped.is_empty()).then_some(Rewrite::StripPrefix(stripped)));
     if let Some(mut inner) = block.block("rewrite")? {
         let (pattern, replacement) = (inner.required("regex")?, inner.required("replacement")?);
-        rewrites.push(Rewrite::ReplaceRegex { pattern, replacement });
+        rewrites.push(Rewrite::ReplaceRegex {
+            pattern,
+            replacement,
+        });
         inner.finish()?;
     }
     rewrites.extend(block.text("replace_path")?.map(Rewrite::ReplacePath));
@@ -164,7 +201,11 @@ impl Setting for HeaderName {
     const EXPECTED: &'static str = "the name of a header";
 
     fn read(value: &Value) -> Option<HeaderName> {
-        value.as_str().filter(|name| is_token(name)).map(str::to_ascii_lowercase).map(HeaderName)
+        value
+            .as_str()
+            .filter(|name| is_token(name))
+            .map(str::to_ascii_lowercase)
+            .map(HeaderName)
     }
 }
 
@@ -185,7 +226,9 @@ impl Setting for LimitKey {
             "host" => Some(LimitKey::Host),
             "route" => Some(LimitKey::Route),
             other => {
-                let name = other.strip_prefix("header:").filter(|name| is_token(name))?;
+                let name = other
+                    .strip_prefix("header:")
+                    .filter(|name| is_token(name))?;
                 Some(LimitKey::Header(name.to_ascii_lowercase()))
             }
         }

@@ -53,7 +53,9 @@ fn warnings_on(listener: &Listener, table: &Table) -> Vec<Warning> {
 
     let mut warnings = Vec::new();
     for tcp in tcp_entries {
-        let Some(service) = tcp.route.origin.service() else { continue };
+        let Some(service) = tcp.route.origin.service() else {
+            continue;
+        };
         for name in protected.shared_with(&tcp.route, service) {
             if !table.yields_to_requests(tcp, &handshake(&listener.name, &name)) {
                 let problem = Problem::BypassesProtection(name);
@@ -85,15 +87,23 @@ impl<'a> ProtectedHosts<'a> {
         if tests.is_empty() && (protects_every_host || !self.patterns.is_empty()) {
             return vec![EVERY_NAME.to_owned()];
         }
-        let shared = tests.into_iter().filter(|test| protects_every_host || self.contains(test));
+        let shared = tests
+            .into_iter()
+            .filter(|test| protects_every_host || self.contains(test));
         shared.map(host_text).collect()
     }
 
     /// A pattern is not compared with whole names, because its TCP route yields to them.
     fn contains(&self, test: &Condition) -> bool {
-        let Some(name) = whole_name(test) else { return self.patterns.contains(test) };
+        let Some(name) = whole_name(test) else {
+            return self.patterns.contains(test);
+        };
         let request = handshake("", name);
-        self.names.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(&request))
+        self.names.contains(name)
+            || self
+                .patterns
+                .iter()
+                .any(|pattern| pattern.matches(&request))
     }
 }
 
@@ -138,5 +148,9 @@ fn host_text(test: &Condition) -> String {
 /// Returns what conditions see of a handshake for this name.
 fn handshake<'a>(listener: &'a str, name: &'a str) -> Request<'a> {
     let client = Ipv4Addr::UNSPECIFIED.into();
-    Request::from(Connection { listener, server_name: Some(name), client })
+    Request::from(Connection {
+        listener,
+        server_name: Some(name),
+        client,
+    })
 }

@@ -15,20 +15,32 @@ pub(super) fn admit(route: &mut Route, settings: &Settings, problems: &mut Vec<P
     }
     // A plain TCP route has no host. The operator has given it a listener.
     let allowed = settings.tags.allowed_hosts.as_ref();
-    let Some(allowed) = allowed.filter(|_| route.transport != Transport::Tcp) else { return true };
+    let Some(allowed) = allowed.filter(|_| route.transport != Transport::Tcp) else {
+        return true;
+    };
     // Nor may a router expose another service at a host that this service could not claim.
     let owner = route.origin.service().unwrap_or_default();
     let others = route.action.backends().map(|key| key.service.as_str());
-    let written = route.condition.named_hosts().into_iter().map(String::from).collect_set();
-    for service in [owner].into_iter().chain(others.filter(|other| *other != owner)) {
+    let written = route
+        .condition
+        .named_hosts()
+        .into_iter()
+        .map(String::from)
+        .collect_set();
+    for service in [owner]
+        .into_iter()
+        .chain(others.filter(|other| *other != owner))
+    {
         match confined(&route.condition, service, allowed, problems) {
             Some(condition) => route.condition = condition,
             None => return false,
         }
     }
     let all = route.condition.named_hosts().into_iter();
-    route.tls.implied_hosts =
-        all.filter(|name| !written.contains(*name)).map(String::from).collect();
+    route.tls.implied_hosts = all
+        .filter(|name| !written.contains(*name))
+        .map(String::from)
+        .collect();
     route.tls.domains.retain(|name| {
         let is_allowed = allowed.claim(owner, &name.to_ascii_lowercase()) == Claim::Whole;
         problems.extend((!is_allowed).then(|| refused_host(name, allowed)));
@@ -67,15 +79,19 @@ pub(super) fn check_step(step: &Step, settings: &TagSettings) -> Result<(), Prob
             ),
         }),
         Step::BasicAuth(auth) => match &auth.users_file {
-            Some(file) if !settings.allowed_user_files.contains(file) => {
-                Err(Problem::NotAllowed { setting: "allowed_user_files", value: file.clone() })
-            }
+            Some(file) if !settings.allowed_user_files.contains(file) => Err(Problem::NotAllowed {
+                setting: "allowed_user_files",
+                value: file.clone(),
+            }),
             _ => Ok(()),
         },
         Step::ForwardAuth(auth) => match &auth.server {
             AuthServer::Url(url) if !settings.allows_auth_url(url) => {
                 let value = auth.server.to_string();
-                Err(Problem::NotAllowed { setting: "allowed_auth_urls", value })
+                Err(Problem::NotAllowed {
+                    setting: "allowed_auth_urls",
+                    value,
+                })
             }
             _ => Ok(()),
         },
@@ -99,21 +115,33 @@ fn changes_via(step: &Step) -> bool {
 }
 
 fn is_too_slow(user: &User) -> bool {
-    let cost = user.hash.expose().strip_prefix("$2").and_then(|rest| rest.split('$').nth(1));
-    cost.and_then(|cost| cost.parse::<u32>().ok()).is_some_and(|cost| cost > TAG_BCRYPT_COST_MAX)
+    let cost = user
+        .hash
+        .expose()
+        .strip_prefix("$2")
+        .and_then(|rest| rest.split('$').nth(1));
+    cost.and_then(|cost| cost.parse::<u32>().ok())
+        .is_some_and(|cost| cost > TAG_BCRYPT_COST_MAX)
 }
 
 /// Checks that the balancer has what the route needs.
 pub(super) fn check_route(route: &Route, settings: &Settings) -> Result<(), Problem> {
     check_action(&route.action)?;
-    let mut backends = route.action.backends().chain(route.steps.iter().filter_map(Step::backend));
+    let mut backends = route
+        .action
+        .backends()
+        .chain(route.steps.iter().filter_map(Step::backend));
     if settings.mesh_service.is_none() && backends.any(|key| key.is_mesh) {
         return Err(Problem::NeedsSetting("mesh_service"));
     }
     if route.transport == Transport::TlsTerminated && !settings.tls.has_certificates() {
         return Err(Problem::NeedsSetting("certificates"));
     }
-    match route.steps.iter().find(|step| route.transport.is_tcp() && !step.fits_tcp()) {
+    match route
+        .steps
+        .iter()
+        .find(|step| route.transport.is_tcp() && !step.fits_tcp())
+    {
         Some(step) => Err(Problem::Unsupported(format!("{step}, on a TCP route"))),
         None => Ok(()),
     }
@@ -124,7 +152,10 @@ pub(super) fn check_route(route: &Route, settings: &Settings) -> Result<(), Prob
 fn place(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) -> bool {
     let written = std::mem::take(&mut route.listeners);
     for name in &written {
-        match settings.listener(name).filter(|listener| listener.carries(route.transport)) {
+        match settings
+            .listener(name)
+            .filter(|listener| listener.carries(route.transport))
+        {
             Some(listener) => route.listeners.push(listener.name.clone()),
             None => problems.push(Problem::UnknownListener(name.clone())),
         }
@@ -134,7 +165,11 @@ fn place(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) ->
     if !route.listeners.is_empty() {
         return true;
     }
-    if !settings.listeners.iter().any(|listener| listener.carries(route.transport)) {
+    if !settings
+        .listeners
+        .iter()
+        .any(|listener| listener.carries(route.transport))
+    {
         problems.push(Problem::NeedsSetting(match route.transport {
             Transport::Http | Transport::HttpOrHttps => "listen",
             Transport::Tcp => "listeners",
@@ -143,7 +178,10 @@ fn place(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) ->
         return false;
     }
     let has_own_hosts = !route.transport.is_tcp() && route.condition.is_bound_to_hosts();
-    match written.iter().find(|name| settings.listener(name).is_none()) {
+    match written
+        .iter()
+        .find(|name| settings.listener(name).is_none())
+    {
         Some(name) if has_own_hosts => {
             let problem = Problem::UnknownListener(name.clone());
             problems.retain(|other| *other != problem);
@@ -162,15 +200,25 @@ fn confined(
     problems: &mut Vec<Problem>,
 ) -> Option<Condition> {
     let claim = |pattern: &str| allowed.claim(service, pattern);
-    let refused = condition.named_hosts().into_iter().filter(|name| claim(name) == Claim::Nothing);
+    let refused = condition
+        .named_hosts()
+        .into_iter()
+        .filter(|name| claim(name) == Claim::Nothing);
     problems.extend(refused.map(|name| refused_host(name, allowed)));
     let left = without_hosts(condition, &|pattern| claim(pattern) == Claim::Nothing)?;
-    let is_whole = left.named_hosts().into_iter().all(|name| claim(name) == Claim::Whole);
+    let is_whole = left
+        .named_hosts()
+        .into_iter()
+        .all(|name| claim(name) == Claim::Whole);
     if is_whole && left.is_bound_to_hosts() {
         return Some(left);
     }
     let hosts = allowed.condition(service);
-    problems.push(if hosts.is_some() { Problem::Confined } else { Problem::NoAllowedHost });
+    problems.push(if hosts.is_some() {
+        Problem::Confined
+    } else {
+        Problem::NoAllowedHost
+    });
     Some(Condition::all([left, hosts?]))
 }
 
@@ -179,7 +227,11 @@ fn without_hosts(condition: &Condition, is_refused: &dyn Fn(&str) -> bool) -> Op
     let prune = |part| without_hosts(part, is_refused);
     match condition {
         Condition::Host(pattern) if is_refused(pattern) => None,
-        Condition::All(parts) => parts.iter().map(prune).collect::<Option<_>>().map(Condition::All),
+        Condition::All(parts) => parts
+            .iter()
+            .map(prune)
+            .collect::<Option<_>>()
+            .map(Condition::All),
         Condition::Any(parts) => {
             let left = Vec::from_iter(parts.iter().filter_map(prune));
             (!left.is_empty()).then(|| Condition::any(left))
@@ -190,8 +242,14 @@ fn without_hosts(condition: &Condition, is_refused: &dyn Fn(&str) -> bool) -> Op
 
 fn refused_host(name: &str, allowed: &AllowedHosts) -> Problem {
     match allowed.owner(&name.to_ascii_lowercase()) {
-        Some(owner) => Problem::Reserved { host: name.to_owned(), owner: owner.to_owned() },
-        None => Problem::NotAllowed { setting: "allowed_hosts", value: name.to_owned() },
+        Some(owner) => Problem::Reserved {
+            host: name.to_owned(),
+            owner: owner.to_owned(),
+        },
+        None => Problem::NotAllowed {
+            setting: "allowed_hosts",
+            value: name.to_owned(),
+        },
     }
 }
 

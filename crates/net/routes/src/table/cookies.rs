@@ -10,7 +10,10 @@ use crate::model::{Action, Effect, Forward, Origin, Problem, Route, Warning};
 /// One for each route whose cookie an earlier one sets for other instances.
 pub(super) fn warnings<'a>(routes: impl Iterator<Item = &'a Route>) -> Vec<Warning> {
     let mut sticky = Vec::from_iter(routes.filter_map(|route| match &route.action {
-        Action::Forward(Forward { sticky: Some(cookie), .. }) => Some((route, cookie)),
+        Action::Forward(Forward {
+            sticky: Some(cookie),
+            ..
+        }) => Some((route, cookie)),
         _ => None,
     }));
     // A route without a host meets all others, so it must be known before them.
@@ -24,9 +27,15 @@ pub(super) fn warnings<'a>(routes: impl Iterator<Item = &'a Route>) -> Vec<Warni
             None => vec![ANY_HOST],
         };
         let key = |host: &'a str| (host, &cookie.name, cookie.path.as_deref().unwrap_or("/"));
-        let known = hosts.iter().chain([&ANY_HOST]).filter_map(|host| owners.get(&key(host)));
+        let known = hosts
+            .iter()
+            .chain([&ANY_HOST])
+            .filter_map(|host| owners.get(&key(host)));
         let is_apart = |other: &&Route| {
-            !other.action.backends().any(|key| route.action.backends().any(|own| own == key))
+            !other
+                .action
+                .backends()
+                .any(|key| route.action.backends().any(|own| own == key))
         };
         if let Some(other) = known.copied().find(is_apart) {
             let (name, other) = (cookie.name.clone(), other.origin.to_string());

@@ -47,7 +47,13 @@ impl TlsHost {
 impl Entry {
     pub(super) fn new(id: RouteId, route: Route, standing: Standing, settings: &Settings) -> Entry {
         let tls_hosts = tls_hosts(&route, settings);
-        Entry { id, route, standing, tls_hosts, state: OnceLock::new() }
+        Entry {
+            id,
+            route,
+            standing,
+            tls_hosts,
+            state: OnceLock::new(),
+        }
     }
 
     /// Keeps the proxy's own state for this route. Only the first call has an effect.
@@ -67,11 +73,26 @@ impl Entry {
     /// The smallest wins. After the priority, a route for one protocol or some listeners comes
     /// before one for all, and the rest only makes the order the same on every balancer.
     pub fn rank(&self) -> impl Ord {
-        let Route { origin, priority, listeners, transport, condition, .. } = &self.route;
+        let Route {
+            origin,
+            priority,
+            listeners,
+            transport,
+            condition,
+            ..
+        } = &self.route;
         // It takes every connection, so routes that look at the server name come first.
         let is_last = *transport == Transport::Tcp && !matches!(origin, Origin::Settings { .. });
         let breadth = (*transport == Transport::HttpOrHttps, listeners.is_empty());
-        (is_last, priority, breadth, origin, Reverse(transport), listeners, condition)
+        (
+            is_last,
+            priority,
+            breadth,
+            origin,
+            Reverse(transport),
+            listeners,
+            condition,
+        )
     }
 
     pub(super) fn is_like(&self, other: &Entry) -> bool {
@@ -91,7 +112,9 @@ fn tls_hosts(route: &Route, settings: &Settings) -> Vec<TlsHost> {
     }
     let domains = route.tls.domains.iter().map(String::as_str);
     let names = route.condition.named_hosts().into_iter().chain(domains);
-    let names = names.map(|name| host::name(name).to_ascii_lowercase()).collect_set();
+    let names = names
+        .map(|name| host::name(name).to_ascii_lowercase())
+        .collect_set();
     let wants_acme = route.tls.wants_acme && settings.tls.acme.is_some();
     let host = |name: String| TlsHost {
         wants_acme: wants_acme && is_dns_name(&name),
@@ -109,7 +132,9 @@ pub fn is_dns_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.trim_matches('-') == label
-            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+            && label
+                .bytes()
+                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
     };
     name.len() <= 253
         && name.contains('.')

@@ -115,7 +115,11 @@ impl Assessment {
             // Nothing tells which requests a route was meant to protect if it cannot be read.
             if warning.effect == Effect::Dropped && !warning.subject.is_empty() {
                 let subject = Subject::Route(warning.subject.clone());
-                let fault = Fault { subject, hosts: Hosts::Any, is_unplaced: false };
+                let fault = Fault {
+                    subject,
+                    hosts: Hosts::Any,
+                    is_unplaced: false,
+                };
                 assessment.faults.insert(fault, warning.problem.clone());
             }
         }
@@ -127,9 +131,16 @@ impl Assessment {
         let hosts = Hosts::of(route);
         if let Action::Closed(problem) = &route.action {
             // The unknown option may be a misspelling of the rule.
-            let hosts =
-                if matches!(problem, Problem::UnknownOption(_)) { Hosts::Any } else { hosts };
-            let fault = Fault { subject, hosts, is_unplaced: standing.is_unplaced };
+            let hosts = if matches!(problem, Problem::UnknownOption(_)) {
+                Hosts::Any
+            } else {
+                hosts
+            };
+            let fault = Fault {
+                subject,
+                hosts,
+                is_unplaced: standing.is_unplaced,
+            };
             self.faults.insert(fault, problem.clone());
             return;
         }
@@ -151,7 +162,11 @@ impl Assessment {
                 self.working.subjects.insert(subject);
             }
             Err(problem) => {
-                let fault = Fault { subject, hosts: Hosts::none(), is_unplaced: false };
+                let fault = Fault {
+                    subject,
+                    hosts: Hosts::none(),
+                    is_unplaced: false,
+                };
                 self.faults.insert(fault, problem);
             }
         }
@@ -163,10 +178,14 @@ impl Coverage {
         let Assessment { working, faults } = version;
         // Several routes can have one name, and that name works only if all of them do.
         let faulty: SortedSet<&Subject> = faults.keys().map(|fault| &fault.subject).collect();
-        let sound = working.subjects.iter().filter(|subject| !faulty.contains(subject));
+        let sound = working
+            .subjects
+            .iter()
+            .filter(|subject| !faulty.contains(subject));
         self.subjects.extend(sound.cloned());
         self.hosts.add(&working.hosts);
-        self.hosts_on_all_listeners.add(&working.hosts_on_all_listeners);
+        self.hosts_on_all_listeners
+            .add(&working.hosts_on_all_listeners);
     }
 
     fn has_routes(&self) -> bool {
@@ -174,7 +193,11 @@ impl Coverage {
     }
 
     fn is_hurt_by(&self, fault: &Fault) -> bool {
-        let exposed = if fault.is_unplaced { &self.hosts_on_all_listeners } else { &self.hosts };
+        let exposed = if fault.is_unplaced {
+            &self.hosts_on_all_listeners
+        } else {
+            &self.hosts
+        };
         self.subjects.contains(&fault.subject) || exposed.overlap(&fault.hosts)
     }
 }

@@ -9,7 +9,12 @@ use crate::model::{
 
 /// Leaves out the compiled regular expressions, which the instances of a service share.
 pub(super) fn of_declarations(declarations: &Declarations, backends: &[BackendKey]) -> usize {
-    let Declarations { routes, middlewares, services, .. } = declarations;
+    let Declarations {
+        routes,
+        middlewares,
+        services,
+        ..
+    } = declarations;
     let mut bytes = size_of::<Declarations>();
     bytes += routes.iter().map(of_declared_route).sum::<usize>();
     for (name, middleware) in middlewares {
@@ -38,7 +43,11 @@ pub(super) fn of_route(route: &Route) -> usize {
 
 /// Estimates the bytes that one use of a step in a route needs.
 pub(super) fn of_step(step: &Step) -> usize {
-    let server_bytes = if matches!(step, Step::ForwardAuth(_)) { BACKEND_BYTES } else { 0 };
+    let server_bytes = if matches!(step, Step::ForwardAuth(_)) {
+        BACKEND_BYTES
+    } else {
+        0
+    };
     ROUTE_COPIES * (size_of::<Step>() + step.heap_bytes()) + server_bytes
 }
 
@@ -89,11 +98,17 @@ fn of_condition(condition: &Condition) -> usize {
 }
 
 fn of_action(action: &Action) -> usize {
-    let Action::Forward(forward) = action else { return action.to_string().len() };
+    let Action::Forward(forward) = action else {
+        return action.to_string().len();
+    };
     let mut bytes = 0;
     for split in &forward.splits {
         bytes += size_of::<Split>() + of_key(&split.backend);
-        bytes += split.rewrites.iter().map(|rewrite| of_text(&rewrite.to_string())).sum::<usize>();
+        bytes += split
+            .rewrites
+            .iter()
+            .map(|rewrite| of_text(&rewrite.to_string()))
+            .sum::<usize>();
     }
     if let Some(cookie) = &forward.sticky {
         bytes += of_text(&cookie.name);
@@ -104,7 +119,11 @@ fn of_action(action: &Action) -> usize {
 
 /// A backend with a fixed host may need its own settings and connections for TLS.
 fn of_backend(key: &BackendKey) -> usize {
-    let family_bytes = if matches!(key.host, HostHeader::Fixed(_)) { FAMILY_BYTES } else { 0 };
+    let family_bytes = if matches!(key.host, HostHeader::Fixed(_)) {
+        FAMILY_BYTES
+    } else {
+        0
+    };
     BACKEND_BYTES + family_bytes + ROUTE_COPIES * of_key(key)
 }
 
@@ -121,9 +140,14 @@ fn of_key(key: &BackendKey) -> usize {
 
 fn of_origin(origin: &Origin) -> usize {
     match origin {
-        Origin::Fabio { service, prefix: name } | Origin::Traefik { service, router: name } => {
-            of_text(service) + of_text(name)
+        Origin::Fabio {
+            service,
+            prefix: name,
         }
+        | Origin::Traefik {
+            service,
+            router: name,
+        } => of_text(service) + of_text(name),
         Origin::Settings { .. } | Origin::Fallback => 0,
     }
 }

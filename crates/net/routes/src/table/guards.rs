@@ -27,8 +27,11 @@ pub(super) fn has_guards_of(route: &Route, other: &Route) -> bool {
 
 /// True if a route has each kind of guard that both others have. A closed one has all kinds.
 pub(super) fn has_shared_guards(route: &Route, others: [&Route; 2]) -> bool {
-    let is_shared =
-        |kind: &Guard| others.iter().all(|other| other.is_closed() || has(other, *kind));
+    let is_shared = |kind: &Guard| {
+        others
+            .iter()
+            .all(|other| other.is_closed() || has(other, *kind))
+    };
     let kinds = others.into_iter().flat_map(guards).map(|(kind, _)| kind);
     kinds.filter(is_shared).all(|kind| covers(route, kind))
 }

@@ -42,12 +42,15 @@ impl HttpsHosts {
     pub fn is_reserved_for_http(&self, tcp: &Route, listener: &str, name: &str) -> bool {
         let has = |pattern: &str| {
             let is_on = |listener: &str| {
-                self.0.get(listener).is_some_and(|hosts| hosts.contains_key(pattern))
+                self.0
+                    .get(listener)
+                    .is_some_and(|hosts| hosts.contains_key(pattern))
             };
             is_on(listener) || is_on(UNNAMED)
         };
-        let has_wildcard =
-            name.split_once('.').is_some_and(|(_, parent)| has(&format!("*.{parent}")));
+        let has_wildcard = name
+            .split_once('.')
+            .is_some_and(|(_, parent)| has(&format!("*.{parent}")));
         let takes_every_name = written_hosts(tcp).is_empty() && !has_host_regex(&tcp.condition);
         has_wildcard || (name != UNNAMED && has(name)) || (takes_every_name && has(UNNAMED))
     }
@@ -66,15 +69,25 @@ impl HttpsHosts {
             .filter(|listener| !listener.is_tcp && listener.carries(route.transport))
             .filter(|listener| route.is_on(&listener.name))
             .find_map(|listener| {
-                names.iter().find(|name| self.is_reserved_for_http(route, &listener.name, name))
+                names
+                    .iter()
+                    .find(|name| self.is_reserved_for_http(route, &listener.name, name))
             })?;
-        Some(warning(route, Problem::HostOfHttpRouter((*lost).to_owned()), Effect::Served))
+        Some(warning(
+            route,
+            Problem::HostOfHttpRouter((*lost).to_owned()),
+            Effect::Served,
+        ))
     }
 }
 
 /// Traefik also gives HTTPS to a router without `tls` if its entry point has `http.tls`. Tags do
 /// not show that setting, so such a router reserves its hosts if it protects them.
-fn reserves_its_hosts(Entry { route, standing, .. }: &Entry) -> bool {
+fn reserves_its_hosts(
+    Entry {
+        route, standing, ..
+    }: &Entry,
+) -> bool {
     let is_router = matches!(route.origin, Origin::Traefik { .. }) && !route.transport.is_tcp();
     if !is_router || standing.is_unplaced {
         return false;
@@ -85,7 +98,13 @@ fn reserves_its_hosts(Entry { route, standing, .. }: &Entry) -> bool {
 
 fn written_hosts(route: &Route) -> Vec<&str> {
     let mut names = route.condition.named_hosts();
-    names.retain(|name| !route.tls.implied_hosts.iter().any(|implied| implied == name));
+    names.retain(|name| {
+        !route
+            .tls
+            .implied_hosts
+            .iter()
+            .any(|implied| implied == name)
+    });
     names.into_iter().map(host::name).collect()
 }
 
@@ -98,7 +117,11 @@ fn has_host_regex(condition: &Condition) -> bool {
 }
 
 fn or_unnamed(names: Vec<&str>) -> Vec<&str> {
-    if names.is_empty() { vec![UNNAMED] } else { names }
+    if names.is_empty() {
+        vec![UNNAMED]
+    } else {
+        names
+    }
 }
 
 /// How Traefik's `HostSNI` spells a route that takes every name.

@@ -76,7 +76,11 @@ impl Index {
         self.each_bucket(host, path, |Bucket(entries)| {
             let is_better =
                 |entry: &&Arc<Entry>| best.is_none_or(|best| entry.rank() < best.rank());
-            best = entries.iter().take_while(is_better).find(|entry| accepts(entry)).or(best);
+            best = entries
+                .iter()
+                .take_while(is_better)
+                .find(|entry| accepts(entry))
+                .or(best);
         });
         best
     }
@@ -113,11 +117,17 @@ impl Index {
                 routes.without_prefix.insert(entry);
                 continue;
             }
-            match routes.prefixes.iter_mut().find(|count| count.bytes == bytes) {
+            match routes
+                .prefixes
+                .iter_mut()
+                .find(|count| count.bytes == bytes)
+            {
                 Some(count) => count.keys += 1,
                 None => {
                     let position = routes.prefixes.partition_point(|count| count.bytes < bytes);
-                    routes.prefixes.insert(position, PrefixCount { bytes, keys: 1 });
+                    routes
+                        .prefixes
+                        .insert(position, PrefixCount { bytes, keys: 1 });
                 }
             }
             self.buckets.entry(key.hash()).or_default().insert(entry);
@@ -159,7 +169,9 @@ impl Index {
             visit(&routes.without_prefix);
             let mut hashed_bytes = 0;
             for prefix in &routes.prefixes {
-                let Some(more) = path.as_bytes().get(hashed_bytes..prefix.bytes) else { break };
+                let Some(more) = path.as_bytes().get(hashed_bytes..prefix.bytes) else {
+                    break;
+                };
                 (hash, hashed_bytes) = (more.iter().copied().fold(hash, extended), prefix.bytes);
                 if let Some(bucket) = self.buckets.get(&hash) {
                     visit(bucket);
@@ -203,7 +215,10 @@ impl Bucket {
 }
 
 impl<'a> Key<'a> {
-    const ANY: Key<'static> = Key { host: HostKey::Any, prefix: "" };
+    const ANY: Key<'static> = Key {
+        host: HostKey::Any,
+        prefix: "",
+    };
 
     fn hash(self) -> u64 {
         self.prefix.bytes().fold(self.host.hash(), extended)
@@ -211,14 +226,20 @@ impl<'a> Key<'a> {
 
     /// A key for the requests that have both keys.
     fn narrowed(self, other: Key<'a>) -> Key<'a> {
-        let prefix =
-            if other.prefix.len() > self.prefix.len() { other.prefix } else { self.prefix };
+        let prefix = if other.prefix.len() > self.prefix.len() {
+            other.prefix
+        } else {
+            self.prefix
+        };
         let is_narrower = match (self.host, other.host) {
             (HostKey::Suffix(own), HostKey::Suffix(other)) => other.len() > own.len(),
             (HostKey::Name(_), _) => false,
             (own, other) => other > own,
         };
-        Key { host: if is_narrower { other.host } else { self.host }, prefix }
+        Key {
+            host: if is_narrower { other.host } else { self.host },
+            prefix,
+        }
     }
 }
 
@@ -227,15 +248,19 @@ impl<'a> HostKey<'a> {
         let name = host::name(pattern);
         match name.split_once('*') {
             None => HostKey::Name(name),
-            Some((_, end)) => {
-                end.find('.').and_then(|dot| end.get(dot..)).map_or(HostKey::Any, HostKey::Suffix)
-            }
+            Some((_, end)) => end
+                .find('.')
+                .and_then(|dot| end.get(dot..))
+                .map_or(HostKey::Any, HostKey::Suffix),
         }
     }
 
     fn hash(self) -> u64 {
         let backwards = |text: &str| {
-            text.bytes().rev().map(|byte| byte.to_ascii_lowercase()).fold(HASH_START, extended)
+            text.bytes()
+                .rev()
+                .map(|byte| byte.to_ascii_lowercase())
+                .fold(HASH_START, extended)
         };
         match self {
             HostKey::Any => extended(HASH_START, b'*'),
@@ -268,10 +293,16 @@ pub(super) fn key_count(condition: &Condition) -> usize {
 /// Every request that matches the condition has one of these keys. They are sorted and distinct.
 fn keys(condition: &Condition) -> Vec<Key<'_>> {
     match condition {
-        Condition::Host(pattern) => vec![Key { host: HostKey::of(pattern), prefix: "" }],
+        Condition::Host(pattern) => vec![Key {
+            host: HostKey::of(pattern),
+            prefix: "",
+        }],
         Condition::Path(
             PathMatch::Exact(prefix) | PathMatch::Prefix(prefix) | PathMatch::Below(prefix),
-        ) => vec![Key { host: HostKey::Any, prefix }],
+        ) => vec![Key {
+            host: HostKey::Any,
+            prefix,
+        }],
         Condition::Any(parts) => {
             let mut all = Vec::new();
             for part in parts {

@@ -75,18 +75,26 @@ impl<K: Ord + Clone, V: Any + Send + Sync> ArcMap<K, V> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.tree.iter().filter_map(|(key, value)| Some((key, value.downcast_ref::<V>()?)))
+        self.tree
+            .iter()
+            .filter_map(|(key, value)| Some((key, value.downcast_ref::<V>()?)))
     }
 }
 
 impl<K, V> Default for ArcMap<K, V> {
     fn default() -> ArcMap<K, V> {
-        ArcMap { tree: OrdMap::new(), values: PhantomData }
+        ArcMap {
+            tree: OrdMap::new(),
+            values: PhantomData,
+        }
     }
 }
 
 impl<K, V> Clone for ArcMap<K, V> {
     fn clone(&self) -> ArcMap<K, V> {
-        ArcMap { tree: self.tree.clone(), values: PhantomData }
+        ArcMap {
+            tree: self.tree.clone(),
+            values: PhantomData,
+        }
     }
 }

@@ -35,7 +35,10 @@ pub(super) struct Budget {
 
 impl Default for Demands {
     fn default() -> Demands {
-        Demands { allowance_bytes: SERVICE_ROUTE_BYTES_MAX, classes: SortedMap::new() }
+        Demands {
+            allowance_bytes: SERVICE_ROUTE_BYTES_MAX,
+            classes: SortedMap::new(),
+        }
     }
 }
 
@@ -104,7 +107,12 @@ impl Demands {
 impl Budget {
     pub fn new(allowance_bytes: usize) -> Budget {
         let left_bytes = allowance_bytes / 2;
-        Budget { allowance_bytes, left_bytes, pending_bytes: 0, has_refused: false }
+        Budget {
+            allowance_bytes,
+            left_bytes,
+            pending_bytes: 0,
+            has_refused: false,
+        }
     }
 
     /// The most that the next version may take.

@@ -77,17 +77,36 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, SortedSet<W
                 && has_closed(candidates) == has_closed(&members);
             let routes = Vec::from_iter(members.iter().map(|member| &member.route));
             let route = pool(routes.first()?, &routes, &mut warnings);
-            (route, Standing { is_down, ..first.standing.clone() })
+            (
+                route,
+                Standing {
+                    is_down,
+                    ..first.standing.clone()
+                },
+            )
         }
         _ => {
             let rivals = eligible_routers(candidates, &mut warnings);
-            let leader = rivals.iter().copied().find(|one| !one.standing.is_down).unwrap_or(first);
-            (router(leader, &rivals, &mut warnings), router_standing(leader, &rivals))
+            let leader = rivals
+                .iter()
+                .copied()
+                .find(|one| !one.standing.is_down)
+                .unwrap_or(first);
+            (
+                router(leader, &rivals, &mut warnings),
+                router_standing(leader, &rivals),
+            )
         }
     };
-    standing.is_unplaced = candidates.iter().all(|candidate| candidate.standing.is_unplaced);
-    let replaced = candidates.iter().filter(|one| one.standing.is_down && !standing.is_down);
-    let replaced = replaced.filter_map(|one| one.route.origin.service()).collect_set();
+    standing.is_unplaced = candidates
+        .iter()
+        .all(|candidate| candidate.standing.is_unplaced);
+    let replaced = candidates
+        .iter()
+        .filter(|one| one.standing.is_down && !standing.is_down);
+    let replaced = replaced
+        .filter_map(|one| one.route.origin.service())
+        .collect_set();
     standing.replaced = replaced.into_iter().map(str::to_owned).collect();
     Some((Candidate { route, standing }, warnings))
 }
@@ -99,9 +118,13 @@ fn pool_members<'a>(
 ) -> Vec<&'a Candidate> {
     let closed = all.iter().filter(|member| member.route.is_closed());
     let closed: SortedSet<_> = closed.map(|member| member.route.origin.service()).collect();
-    let (left_out, mut members): (Vec<&Candidate>, Vec<&Candidate>) =
-        all.iter().copied().partition(|member| closed.contains(&member.route.origin.service()));
-    let Some(first) = members.first() else { return left_out };
+    let (left_out, mut members): (Vec<&Candidate>, Vec<&Candidate>) = all
+        .iter()
+        .copied()
+        .partition(|member| closed.contains(&member.route.origin.service()));
+    let Some(first) = members.first() else {
+        return left_out;
+    };
     let left_out = left_out.iter().filter(|member| !member.standing.is_down);
     warnings.extend(left_out.map(|member| conflict(&member.route, &first.route, Effect::Dropped)));
     if members.iter().any(|member| !member.standing.is_down) {
@@ -119,8 +142,9 @@ fn eligible_routers<'a>(
     let mut exclusions = SortedSet::new();
     let members = pool_members(all, &mut exclusions);
     // A closed or unhealthy router is among the members only if there is no better one.
-    let lacks_working_router =
-        members.iter().any(|member| member.route.is_closed() || member.standing.is_down);
+    let lacks_working_router = members
+        .iter()
+        .any(|member| member.route.is_closed() || member.standing.is_down);
     if lacks_working_router {
         return all.to_vec();
     }
@@ -185,10 +209,19 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut SortedSet<Warni
         warnings.insert(conflict(first, route, Effect::Closed));
         warnings.insert(conflict(route, first, Effect::Closed));
         let problem = conflict(first, route, Effect::Closed).problem;
-        return Route { steps: Vec::new(), action: Action::Closed(problem), ..merged };
+        return Route {
+            steps: Vec::new(),
+            action: Action::Closed(problem),
+            ..merged
+        };
     }
-    let members: SortedSet<_> = pooled(leader, all).map(|one| one.route.origin.service()).collect();
-    for own in all.iter().filter(|one| members.contains(&one.route.origin.service())) {
+    let members: SortedSet<_> = pooled(leader, all)
+        .map(|one| one.route.origin.service())
+        .collect();
+    for own in all
+        .iter()
+        .filter(|one| members.contains(&one.route.origin.service()))
+    {
         guards::inherit(&mut merged, &own.route);
     }
     merged
@@ -206,7 +239,9 @@ fn router_standing(leader: &Candidate, all: &[&Candidate]) -> Standing {
 
 /// The healthy routers, or all if none is healthy.
 fn peers<'a>(leader: &Candidate, all: &[&'a Candidate]) -> impl Iterator<Item = &'a Candidate> {
-    all.iter().copied().filter(move |one| one.standing.is_down == leader.standing.is_down)
+    all.iter()
+        .copied()
+        .filter(move |one| one.standing.is_down == leader.standing.is_down)
 }
 
 /// The routers that add their instances to the leader's route.
@@ -216,16 +251,23 @@ fn pooled<'a>(leader: &Candidate, all: &[&'a Candidate]) -> impl Iterator<Item =
 
 /// Adds the backends of one action to another. False unless both share requests by instance.
 pub(super) fn add_splits(action: &mut Action, other: &Action) -> bool {
-    let (Action::Forward(pool), Action::Forward(other)) = (action, other) else { return false };
+    let (Action::Forward(pool), Action::Forward(other)) = (action, other) else {
+        return false;
+    };
     let has_weights = |forward: &Forward| {
-        forward.splits.first().is_some_and(|split| matches!(split.share, Share::Weight(_)))
+        forward
+            .splits
+            .first()
+            .is_some_and(|split| matches!(split.share, Share::Weight(_)))
     };
     if has_weights(pool) || has_weights(other) {
         return false;
     }
     for split in &other.splits {
         // In the order of their keys, so that the order of registrations does not change the route.
-        let found = pool.splits.binary_search_by(|member| member.backend.cmp(&split.backend));
+        let found = pool
+            .splits
+            .binary_search_by(|member| member.backend.cmp(&split.backend));
         if let Err(position) = found {
             pool.splits.insert(position, split.clone());
         }
@@ -240,7 +282,12 @@ pub(super) fn does_the_same(one: &Route, other: &Route) -> bool {
 
 pub(super) fn warning(route: &Route, problem: Problem, effect: Effect) -> Warning {
     let service = route.origin.service().unwrap_or_default().to_owned();
-    Warning { service, subject: subject(route).to_owned(), problem, effect }
+    Warning {
+        service,
+        subject: subject(route).to_owned(),
+        problem,
+        effect,
+    }
 }
 
 fn conflict(route: &Route, other: &Route, effect: Effect) -> Warning {

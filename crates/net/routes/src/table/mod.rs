@@ -145,9 +145,13 @@ impl Table {
 
     /// Keeps the routes of a service, as if none of its instances were healthy.
     pub fn set_down(&mut self, name: &str) -> Changes {
-        let Some(service) = self.services.get_shared(name) else { return Changes::default() };
+        let Some(service) = self.services.get_shared(name) else {
+            return Changes::default();
+        };
         let mut instances = service.registrations();
-        instances.iter_mut().for_each(|instance| instance.is_healthy = false);
+        instances
+            .iter_mut()
+            .for_each(|instance| instance.is_healthy = false);
         self.set_service(name, &instances)
     }
 
@@ -158,7 +162,9 @@ impl Table {
     pub fn lookup(&self, request: &Request<'_>) -> Result<Found<'_>, LookupError> {
         let find = |path: &str| {
             let request = Request { path, ..*request };
-            Choice(yielding::find(&self.http, &request, |entry| entry.route.matches(&request)))
+            Choice(yielding::find(&self.http, &request, |entry| {
+                entry.route.matches(&request)
+            }))
         };
         let sent = request.path;
         let (Choice(entry), path) = match path::normalized(sent) {
@@ -170,7 +176,10 @@ impl Table {
             }
             _ => (find(sent), None),
         };
-        Ok(Found { entry: entry.ok_or(LookupError::NoRoute)?, path })
+        Ok(Found {
+            entry: entry.ok_or(LookupError::NoRoute)?,
+            path,
+        })
     }
 
     /// The redirect that comes before all routes. It spares an ACME challenge that a route takes,
@@ -190,7 +199,12 @@ impl Table {
         // Tags that name no listener must not make the clients of a plain route wait.
         let has_plain_route = listener.is_tcp
             && connection.server_name.is_some()
-            && self.lookup_tcp(Connection { server_name: None, ..connection }).is_some();
+            && self
+                .lookup_tcp(Connection {
+                    server_name: None,
+                    ..connection
+                })
+                .is_some();
         let takes = |entry: &Entry| {
             listener.carries(entry.route.transport)
                 && entry.route.matches(&request)
@@ -229,7 +243,9 @@ impl Table {
 
     /// True if only unhealthy instances of the service declare what these tags declare.
     pub fn is_down(&self, service: &str, tags: &[String]) -> bool {
-        self.services.get(service).is_some_and(|service| service.is_down(tags))
+        self.services
+            .get(service)
+            .is_some_and(|service| service.is_down(tags))
     }
 
     pub fn backends(&self) -> impl Iterator<Item = &BackendKey> {
@@ -244,7 +260,9 @@ impl Table {
     /// True if the handshake for a name must ask for a certificate, since a route may need one.
     pub fn asks_client_certificate(&self, server_name: &str) -> bool {
         self.settings.tls.asks_every_client
-            || self.usage.asks_client_certificate(&host::name(server_name).to_ascii_lowercase())
+            || self
+                .usage
+                .asks_client_certificate(&host::name(server_name).to_ascii_lowercase())
     }
 
     pub fn tls_hosts(&self) -> impl Iterator<Item = TlsHost> {
@@ -262,7 +280,9 @@ impl Table {
 
     /// In no particular order.
     pub fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
-        self.groups.values().filter_map(|group| group.entry.as_ref())
+        self.groups
+            .values()
+            .filter_map(|group| group.entry.as_ref())
     }
 
     /// The first call after a change takes time in proportion to the size of the table.
@@ -286,10 +306,16 @@ impl Table {
         if tcp.route.origin.service().is_none() {
             return https.of_operator > 0 && !names_host();
         }
-        let request = Request { path: "/", ..*request };
+        let request = Request {
+            path: "/",
+            ..*request
+        };
         let is_healthy = |http: &Entry| !http.is_down() && http.route.matches(&request);
         https.of_operator > 0
-            || self.usage.https_hosts.is_reserved_for_http(&tcp.route, request.listener, &name)
+            || self
+                .usage
+                .https_hosts
+                .is_reserved_for_http(&tcp.route, request.listener, &name)
             || https.all > 0 && !names_host()
             || https.all > 0 && tcp.is_down() && self.http.find(&name, "/", is_healthy).is_some()
     }
@@ -300,7 +326,13 @@ impl Table {
         instances: &[Registration<'_>],
         old: Option<&Service>,
     ) -> Service {
-        Service::read(name, instances, &self.settings, self.demands.allowance_bytes(), old)
+        Service::read(
+            name,
+            instances,
+            &self.settings,
+            self.demands.allowance_bytes(),
+            old,
+        )
     }
 
     /// Returns the services whose routes must be resolved again.
@@ -319,7 +351,9 @@ impl Table {
         if old.declares_the_same(&new) {
             return BTreeSet::new();
         }
-        let mut stale = self.names.redefine(name, &old, &new, &self.settings.tags, warnings);
+        let mut stale = self
+            .names
+            .redefine(name, &old, &new, &self.settings.tags, warnings);
         stale.insert(name.to_owned());
         stale
     }
@@ -368,7 +402,9 @@ impl Table {
             .map(|(name, _)| name.clone())
             .collect();
         for name in larger {
-            let Some(old) = self.services.get_shared(name.as_str()) else { continue };
+            let Some(old) = self.services.get_shared(name.as_str()) else {
+                continue;
+            };
             let new = self.read_service(&name, &old.registrations(), Some(&old));
             let mut stale = self.replace_service(&name, new, &mut changes.warnings);
             stale.insert(name);
@@ -395,14 +431,18 @@ impl Table {
 
     /// Returns the services that borrow a name whose definition has changed.
     fn update_withdrawn(&mut self, name: &str) -> BTreeSet<String> {
-        let withdrawn = self.inputs(name).and_then(WithdrawnVersions::of).map(Arc::new);
+        let withdrawn = self
+            .inputs(name)
+            .and_then(WithdrawnVersions::of)
+            .map(Arc::new);
         match &withdrawn {
             Some(withdrawn) => self.withdrawn.insert(name.to_owned(), withdrawn.clone()),
             None => self.withdrawn.remove(name),
         };
         let withdrawn = withdrawn.unwrap_or_default();
         let service = self.services.get_shared(name).unwrap_or_default();
-        self.names.leave_out(name, &service, &withdrawn.positions, &self.settings.tags)
+        self.names
+            .leave_out(name, &service, &withdrawn.positions, &self.settings.tags)
     }
 
     fn inputs<'a>(&'a self, name: &'a str) -> Option<Inputs<'a>> {
@@ -428,11 +468,15 @@ impl Table {
             false => self.resolved.insert(name.to_owned(), new.clone()),
         };
         let old = old.unwrap_or_default();
-        self.names.set_uses(name, &old.foreign_names, &new.foreign_names);
+        self.names
+            .set_uses(name, &old.foreign_names, &new.foreign_names);
         self.demands.replace(old.demand_bytes, new.demand_bytes);
         changes.services_resolved.insert(name.to_owned());
         changes.add_new_warnings(&new.warnings, &old.warnings);
-        let added = new.routes.keys().filter(|key| !old.routes.contains_key(*key));
+        let added = new
+            .routes
+            .keys()
+            .filter(|key| !old.routes.contains_key(*key));
         for key in old.routes.keys().chain(added) {
             let routes = new.routes.get(key);
             if old.routes.get(key) == routes {
@@ -449,7 +493,9 @@ impl Table {
     }
 
     fn merge(&mut self, key: Arc<MatchKey>, changes: &mut Changes) {
-        let Some(mut group) = self.groups.remove(&key) else { return };
+        let Some(mut group) = self.groups.remove(&key) else {
+            return;
+        };
         let mut routes: Vec<&Candidate> = Vec::new();
         for name in group.services.iter() {
             let resolved = self.resolved.get(name.as_str());
@@ -474,7 +520,11 @@ impl Table {
     }
 
     fn index_of(&mut self, entry: &Entry) -> &mut Index {
-        if entry.route.transport.is_tcp() { &mut self.tcp } else { &mut self.http }
+        if entry.route.transport.is_tcp() {
+            &mut self.tcp
+        } else {
+            &mut self.http
+        }
     }
 }
 
@@ -485,7 +535,11 @@ impl Changes {
     }
 
     fn add_new_warnings(&mut self, now: &SortedSet<Warning>, before: &SortedSet<Warning>) {
-        self.warnings.extend(now.iter().filter(|warning| !before.contains(*warning)).cloned());
+        self.warnings.extend(
+            now.iter()
+                .filter(|warning| !before.contains(*warning))
+                .cloned(),
+        );
     }
 }
 

@@ -89,7 +89,10 @@ impl Names {
             }
         }
         let first = shared.first().copied().ok_or(reason)?;
-        let good = shared.iter().copied().find(|definition| !definition.is_bad_middleware(tags));
+        let good = shared
+            .iter()
+            .copied()
+            .find(|definition| !definition.is_bad_middleware(tags));
         let chosen = good.unwrap_or(first);
         let agrees = |other: &Definition| other.is_like(chosen) || other.gives_way_to(chosen, tags);
         if shared.iter().all(|other| agrees(other)) {
@@ -125,7 +128,10 @@ impl Names {
             let mut definers = self.definitions.take(name);
             // One other is enough: if the others disagree, that has been reported.
             let other = definers.iter().find(|(other, _)| other.as_str() != service);
-            if other.zip(definition).is_some_and(|((_, other), own)| !other.is_like(own)) {
+            if other
+                .zip(definition)
+                .is_some_and(|((_, other), own)| !other.is_like(own))
+            {
                 warnings.extend(ambiguity(name, service));
             }
             match definition {
@@ -159,7 +165,8 @@ impl Names {
         let old = if new.is_empty() {
             self.corrections.remove(service_name)
         } else {
-            self.corrections.insert(service_name.to_owned(), new.clone())
+            self.corrections
+                .insert(service_name.to_owned(), new.clone())
         };
         let old = old.unwrap_or_default();
         let mut affected = BTreeSet::new();
@@ -195,7 +202,11 @@ impl Names {
         for (name, definers) in self.definitions.iter() {
             let mut neighbours = definers.iter().zip(definers.iter().skip(1));
             if neighbours.any(|((_, one), (_, next))| !one.is_like(next)) {
-                warnings.extend(definers.keys().filter_map(|service| ambiguity(name, service)));
+                warnings.extend(
+                    definers
+                        .keys()
+                        .filter_map(|service| ambiguity(name, service)),
+                );
             }
         }
         warnings
@@ -211,7 +222,10 @@ impl Names {
     ) -> Vec<Warning> {
         let versions = service.declarations(left_out);
         let has_dropped_route = |version: &&Declarations| {
-            version.warnings.iter().any(|warning| warning.effect == Effect::Dropped)
+            version
+                .warnings
+                .iter()
+                .any(|warning| warning.effect == Effect::Dropped)
         };
         if versions.iter().any(has_dropped_route) {
             // A router that could not be read may use any of them, and it has its own warning.
@@ -249,7 +263,11 @@ impl Names {
         name: &Name,
         declared: &'a Definition,
     ) -> Option<&'a Definition> {
-        match self.corrections.get(service).and_then(|corrections| corrections.get(name)) {
+        match self
+            .corrections
+            .get(service)
+            .and_then(|corrections| corrections.get(name))
+        {
             Some(corrected) => corrected.as_ref(),
             None => Some(declared),
         }
@@ -274,7 +292,9 @@ impl Definition {
     }
 
     fn is_bad_middleware(&self, tags: &TagSettings) -> bool {
-        let Definition::Middleware(middleware) = self else { return false };
+        let Definition::Middleware(middleware) = self else {
+            return false;
+        };
         claims::check_parts(&middleware.parts, tags).is_err()
     }
 
@@ -294,7 +314,10 @@ fn used_middlewares<'a>(versions: &[&'a Declarations]) -> BTreeSet<&'a str> {
     let mut unvisited: Vec<&Part> = Vec::new();
     for version in versions.iter().copied() {
         for (name, middleware) in &version.middlewares {
-            parts_by_name.entry(name.as_str()).or_default().extend(&middleware.parts);
+            parts_by_name
+                .entry(name.as_str())
+                .or_default()
+                .extend(&middleware.parts);
         }
         for route in &version.routes {
             unvisited.extend(&route.parts);
@@ -311,7 +334,9 @@ fn used_middlewares<'a>(versions: &[&'a Declarations]) -> BTreeSet<&'a str> {
 }
 
 fn ambiguity(name: &Name, service: &str) -> Option<Warning> {
-    let (Name::Middleware(text) | Name::Router { name: text, .. }) = name else { return None };
+    let (Name::Middleware(text) | Name::Router { name: text, .. }) = name else {
+        return None;
+    };
     Some(Warning {
         service: service.to_owned(),
         subject: text.clone(),
@@ -343,10 +368,16 @@ fn shared_definitions(
 ) -> SortedMap<Name, Definition> {
     let mut all = SortedMap::new();
     for (name, middleware) in service.middlewares(left_out, tags) {
-        all.insert(Name::Middleware(name.to_owned()), Definition::Middleware(middleware.clone()));
+        all.insert(
+            Name::Middleware(name.to_owned()),
+            Definition::Middleware(middleware.clone()),
+        );
     }
     for (name, action) in service.traefik_services(left_out) {
-        all.insert(Name::Service(name.to_owned()), Definition::Service(action.clone()));
+        all.insert(
+            Name::Service(name.to_owned()),
+            Definition::Service(action.clone()),
+        );
     }
     all
 }
@@ -358,8 +389,12 @@ fn all_definitions(service: &Service, tags: &TagSettings) -> SortedMap<Name, Def
     for declarations in service.declarations(&left_out) {
         for route in &declarations.routes {
             if let Origin::Traefik { router, .. } = &route.origin {
-                let name = Name::Router { name: router.clone(), is_tcp: route.transport.is_tcp() };
-                all.entry(name).or_insert_with(|| Definition::Router(route.condition.clone()));
+                let name = Name::Router {
+                    name: router.clone(),
+                    is_tcp: route.transport.is_tcp(),
+                };
+                all.entry(name)
+                    .or_insert_with(|| Definition::Router(route.condition.clone()));
             }
         }
     }

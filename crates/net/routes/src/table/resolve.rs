@@ -103,9 +103,21 @@ impl WithdrawnVersions {
             return None;
         }
         let mut resolved = Resolved::default();
-        resolved.choose_versions(inputs, Resolver::new(inputs, Suppliers::All, &BTreeSet::new()));
-        let Resolved { left_out, foreign_names, demand_bytes, .. } = resolved;
-        Some(WithdrawnVersions { positions: left_out, foreign_names, demand_bytes })
+        resolved.choose_versions(
+            inputs,
+            Resolver::new(inputs, Suppliers::All, &BTreeSet::new()),
+        );
+        let Resolved {
+            left_out,
+            foreign_names,
+            demand_bytes,
+            ..
+        } = resolved;
+        Some(WithdrawnVersions {
+            positions: left_out,
+            foreign_names,
+            demand_bytes,
+        })
     }
 }
 
@@ -114,7 +126,10 @@ impl Resolved {
         let mut resolved = Resolved::default();
         resolved.warnings.extend(doubts::warnings(settings));
         for route in &settings.routes {
-            resolved.add(Candidate { route: route.clone(), standing: Standing::default() });
+            resolved.add(Candidate {
+                route: route.clone(),
+                standing: Standing::default(),
+            });
         }
         resolved
     }
@@ -131,7 +146,9 @@ impl Resolved {
         resolved.mark_plain_routers(settings);
 
         // The withdrawn versions are found again when one of these names or the allowance changes.
-        resolved.foreign_names.extend(withdrawn.foreign_names.iter().cloned());
+        resolved
+            .foreign_names
+            .extend(withdrawn.foreign_names.iter().cloned());
         resolved.demand_bytes = resolved.demand_bytes.max(withdrawn.demand_bytes);
         resolved
     }
@@ -156,7 +173,10 @@ impl Resolved {
         for (tags, position) in service.tag_sets() {
             if position.is_none_or(|position| self.left_out.contains(&position)) {
                 let faults = position.and_then(|position| self.fault_warnings.get(&position));
-                left_out.insert(tags, faults.map_or(self.memory_warning.as_slice(), Vec::as_slice));
+                left_out.insert(
+                    tags,
+                    faults.map_or(self.memory_warning.as_slice(), Vec::as_slice),
+                );
             }
         }
         left_out
@@ -191,7 +211,11 @@ impl Resolved {
             self.warnings.extend(warnings.iter().cloned());
             self.fault_warnings.insert(position, warnings);
         }
-        StayingVersions { deciding, unhealthy, is_down }
+        StayingVersions {
+            deciding,
+            unhealthy,
+            is_down,
+        }
     }
 
     /// Returns the versions that fit into the memory, by their positions.
@@ -210,7 +234,10 @@ impl Resolved {
             }
         }
         self.foreign_names = resolver.foreign_names;
-        self.demand_bytes = inputs.service.demand_bytes.max(resolver.budget.demand_bytes());
+        self.demand_bytes = inputs
+            .service
+            .demand_bytes
+            .max(resolver.budget.demand_bytes());
         if self.demand_bytes > inputs.allowance_bytes {
             let over_budget = Warning {
                 service: inputs.name.to_owned(),
@@ -226,7 +253,8 @@ impl Resolved {
 
     /// Adds only the warnings of a version whose routes do not count.
     fn add_warnings_of(&mut self, version: ResolvedVersion<'_>, settings: &Settings) {
-        self.warnings.extend(version.declarations.warnings.iter().cloned());
+        self.warnings
+            .extend(version.declarations.warnings.iter().cloned());
         for route in version.routes {
             admit(route, Effect::Dropped, settings, &mut self.warnings);
         }
@@ -240,7 +268,15 @@ impl Resolved {
         settings: &Settings,
     ) {
         let mut declared = Vec::new();
-        for (position, ResolvedVersion { declarations, routes, .. }) in versions {
+        for (
+            position,
+            ResolvedVersion {
+                declarations,
+                routes,
+                ..
+            },
+        ) in versions
+        {
             self.warnings.extend(declarations.warnings.iter().cloned());
             declared.extend(routes.into_iter().map(|route| (position, route)));
         }
@@ -248,7 +284,13 @@ impl Resolved {
             if let Some(Candidate { route, standing }) =
                 admit(route, Effect::Closed, settings, &mut self.warnings)
             {
-                self.add(Candidate { route, standing: Standing { is_down, ..standing } });
+                self.add(Candidate {
+                    route,
+                    standing: Standing {
+                        is_down,
+                        ..standing
+                    },
+                });
             }
         }
     }
@@ -264,7 +306,8 @@ impl Resolved {
             for Candidate { route, standing } in candidates {
                 if secure.are_hidden_by(route, settings) {
                     standing.hides_tls_router = true;
-                    self.warnings.insert(warning(route, Problem::HidesTlsRouter, Effect::Served));
+                    self.warnings
+                        .insert(warning(route, Problem::HidesTlsRouter, Effect::Served));
                 }
             }
         }
@@ -273,7 +316,10 @@ impl Resolved {
     fn add(&mut self, candidate: Candidate) {
         let key = Arc::new(MatchKey::of(&candidate.route));
         // Most keys have only one route.
-        let routes = self.routes.entry(key).or_insert_with(|| Vec::with_capacity(1));
+        let routes = self
+            .routes
+            .entry(key)
+            .or_insert_with(|| Vec::with_capacity(1));
         if routes.last() != Some(&candidate) {
             routes.push(candidate);
         }
@@ -283,7 +329,13 @@ impl Resolved {
 impl<'a> Resolver<'a> {
     /// The service's own versions at the positions in `left_out` supply no definitions.
     fn new(inputs: Inputs<'a>, suppliers: Suppliers, left_out: &BTreeSet<usize>) -> Resolver<'a> {
-        let Inputs { service, settings, names, allowance_bytes, .. } = inputs;
+        let Inputs {
+            service,
+            settings,
+            names,
+            allowance_bytes,
+            ..
+        } = inputs;
         Resolver {
             middlewares: service.middlewares(left_out, &settings.tags),
             services: service.traefik_services(left_out),
@@ -308,9 +360,12 @@ impl<'a> Resolver<'a> {
             // has been merged with the other versions.
             let mut warnings = SortedSet::new();
             let admitted = admit(route.clone(), Effect::Closed, self.settings, &mut warnings);
-            let confined = admitted.as_ref().map_or(&route, |candidate| &candidate.route);
+            let confined = admitted
+                .as_ref()
+                .map_or(&route, |candidate| &candidate.route);
             self.budget.charge(footprint::of_route(confined))?;
-            self.budget.charge(warnings.iter().map(footprint::of_warning).sum())?;
+            self.budget
+                .charge(warnings.iter().map(footprint::of_warning).sum())?;
             self.charge_inherited_guards(&route)?;
             if let Some(candidate) = &admitted {
                 assessment.add_route(candidate);
@@ -319,7 +374,11 @@ impl<'a> Resolver<'a> {
             }
             routes.push(route);
         }
-        Ok(ResolvedVersion { declarations, routes, assessment })
+        Ok(ResolvedVersion {
+            declarations,
+            routes,
+            assessment,
+        })
     }
 
     /// Charges for the case that every version of a router gets the largest guards of any.
@@ -331,7 +390,8 @@ impl<'a> Resolver<'a> {
         let growth_of_earlier_versions =
             guards.version_count * (largest_bytes - guards.largest_bytes);
         let growth_of_this_version = largest_bytes - own_bytes;
-        self.budget.charge(growth_of_earlier_versions + growth_of_this_version)?;
+        self.budget
+            .charge(growth_of_earlier_versions + growth_of_this_version)?;
         guards.version_count += 1;
         guards.largest_bytes = largest_bytes;
         Ok(())
@@ -367,7 +427,10 @@ impl<'a> Resolver<'a> {
         for part in parts {
             self.parts_left = self.parts_left.checked_sub(1).ok_or_else(|| match part {
                 Part::Middleware(Reference::Catalog(name)) => Problem::EndlessChain(name.clone()),
-                _ => Problem::TooMany { what: "middlewares", max: PARTS_PER_ROUTE_MAX },
+                _ => Problem::TooMany {
+                    what: "middlewares",
+                    max: PARTS_PER_ROUTE_MAX,
+                },
             })?;
             match part {
                 Part::Closed(problem) => return Err(problem.clone()),
@@ -428,7 +491,9 @@ impl<'a> Resolver<'a> {
     }
 
     fn foreign(&mut self, name: Name) -> Result<&'a Definition, Undefined> {
-        let definition = self.names.definition(&name, self.suppliers, &self.settings.tags);
+        let definition = self
+            .names
+            .definition(&name, self.suppliers, &self.settings.tags);
         self.foreign_names.insert(name);
         definition
     }
@@ -444,8 +509,16 @@ fn admit(
 ) -> Option<Candidate> {
     let mut problems = Vec::new();
     let is_admitted = claims::admit(&mut route, settings, &mut problems);
-    let effect = if is_admitted { Effect::Served } else { Effect::Dropped };
-    warnings.extend(problems.into_iter().map(|problem| warning(&route, problem, effect)));
+    let effect = if is_admitted {
+        Effect::Served
+    } else {
+        Effect::Dropped
+    };
+    warnings.extend(
+        problems
+            .into_iter()
+            .map(|problem| warning(&route, problem, effect)),
+    );
     if !is_admitted {
         return None;
     }
@@ -455,7 +528,13 @@ fn admit(
         route.steps = Vec::new();
         route.action = Action::Closed(problem);
     }
-    Some(Candidate { route, standing: Standing { is_unplaced, ..Standing::default() } })
+    Some(Candidate {
+        route,
+        standing: Standing {
+            is_unplaced,
+            ..Standing::default()
+        },
+    })
 }
 
 /// Including the parts of all chains. It also ends a chain that contains itself.

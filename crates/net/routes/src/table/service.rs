@@ -119,16 +119,35 @@ impl Service {
 
         let demand_bytes = reader.budget.demand_bytes();
         let mut positions_by_number: Vec<Option<usize>> = vec![None; reader.version_count];
-        let mut service = Service { patterns: reader.patterns, demand_bytes, ..Service::default() };
-        for ReadSet { latest, first_index, version } in sets {
-            let Registration { tags, index, is_healthy } = latest;
+        let mut service = Service {
+            patterns: reader.patterns,
+            demand_bytes,
+            ..Service::default()
+        };
+        for ReadSet {
+            latest,
+            first_index,
+            version,
+        } in sets
+        {
+            let Registration {
+                tags,
+                index,
+                is_healthy,
+            } = latest;
             let position = version.and_then(|NumberedVersion { number, version }| {
                 let position = positions_by_number.get_mut(number)?;
                 Some(*position.get_or_insert_with(|| service.add_version(version, is_healthy)))
             });
-            service
-                .by_tags
-                .insert(tags.to_vec(), TagSet { index, first_index, is_healthy, position });
+            service.by_tags.insert(
+                tags.to_vec(),
+                TagSet {
+                    index,
+                    first_index,
+                    is_healthy,
+                    position,
+                },
+            );
         }
         service.oldest_first = positions_by_age(&service.by_tags);
         service
@@ -140,19 +159,24 @@ impl Service {
 
     /// True if no healthy instance declares the same, with these tags or with others.
     pub fn is_down(&self, tags: &[String]) -> bool {
-        self.position_of(tags).is_some_and(|position| !self.is_healthy(position))
+        self.position_of(tags)
+            .is_some_and(|position| !self.is_healthy(position))
     }
 
     /// The backends that an instance with these tags belongs to, unless it is left out.
     pub fn backends(&self, tags: &[String], left_out: &BTreeSet<usize>) -> &[BackendKey] {
-        let position = self.position_of(tags).filter(|position| !left_out.contains(position));
+        let position = self
+            .position_of(tags)
+            .filter(|position| !left_out.contains(position));
         let version = position.and_then(|position| self.versions.get(position));
         version.map_or(&[], |version| &version.backends)
     }
 
     /// Each set of tags with the position of its version, or None if it was too large to read.
     pub fn tag_sets(&self) -> impl Iterator<Item = (&[String], Option<usize>)> {
-        self.by_tags.iter().map(|(tags, set)| (tags.as_slice(), set.position))
+        self.by_tags
+            .iter()
+            .map(|(tags, set)| (tags.as_slice(), set.position))
     }
 
     /// The earliest and the latest registration of each set of tags, which is enough to read the
@@ -161,7 +185,11 @@ impl Service {
         let mut registrations = Vec::new();
         for (tags, set) in &self.by_tags {
             for index in [set.first_index, set.index] {
-                registrations.push(Registration { tags, index, is_healthy: set.is_healthy });
+                registrations.push(Registration {
+                    tags,
+                    index,
+                    is_healthy: set.is_healthy,
+                });
             }
         }
         registrations
@@ -193,7 +221,11 @@ impl Service {
     /// What the healthy instances declare, or all if none is healthy. The latest comes first, and
     /// the versions at the positions in `left_out` are skipped.
     pub fn declarations(&self, left_out: &BTreeSet<usize>) -> Vec<&Declarations> {
-        let count = if self.healthy_count == 0 { self.versions.len() } else { self.healthy_count };
+        let count = if self.healthy_count == 0 {
+            self.versions.len()
+        } else {
+            self.healthy_count
+        };
         let versions = self.versions.iter().take(count).enumerate();
         let staying = versions.filter(|(position, _)| !left_out.contains(position));
         staying.map(|(_, version)| &version.declarations).collect()
@@ -205,7 +237,9 @@ impl Service {
         let mut all = Vec::new();
         for position in self.oldest_first.iter().copied() {
             all.extend(
-                self.versions.get(position).map(|version| (position, &version.declarations)),
+                self.versions
+                    .get(position)
+                    .map(|version| (position, &version.declarations)),
             );
         }
         all.order_by_key(|(position, _)| !self.is_healthy(*position));
@@ -224,7 +258,9 @@ impl Service {
                 all.push((name.as_str(), middleware));
             }
         }
-        latest_usable(all, |middleware| claims::check_parts(&middleware.parts, settings).is_ok())
+        latest_usable(all, |middleware| {
+            claims::check_parts(&middleware.parts, settings).is_ok()
+        })
     }
 
     /// The latest usable definition of each Traefik service, among the versions that are not left
@@ -272,7 +308,9 @@ impl<'a> VersionReader<'a> {
 
     /// None if the tags do not fit.
     fn read(&mut self, tags: &[String]) -> Option<NumberedVersion> {
-        let admitted = self.version_of(tags).and_then(|version| self.admit(version));
+        let admitted = self
+            .version_of(tags)
+            .and_then(|version| self.admit(version));
         self.budget.finish_version(admitted)
     }
 
@@ -281,11 +319,17 @@ impl<'a> VersionReader<'a> {
         if bytes_max == 0 {
             return Err(Problem::OverBudget);
         }
-        if let Some(known) = self.old.and_then(|old| old.versions.get(old.position_of(tags)?)) {
+        if let Some(known) = self
+            .old
+            .and_then(|old| old.versions.get(old.position_of(tags)?))
+        {
             return Ok(known.clone());
         }
         let declarations = if self.settings.routes_from_tags {
-            let room = PatternRoom { known: &self.compiled, bytes_max };
+            let room = PatternRoom {
+                known: &self.compiled,
+                bytes_max,
+            };
             tags::read(self.name, tags, self.settings, room)?
         } else {
             Declarations::default()
@@ -300,15 +344,25 @@ impl<'a> VersionReader<'a> {
         if let Some(equal) = similar.find(|other| other.version == version) {
             return Ok(equal.clone());
         }
-        let new_patterns: Vec<Pattern> =
-            version.declarations.patterns.difference(&self.patterns).cloned().collect();
+        let new_patterns: Vec<Pattern> = version
+            .declarations
+            .patterns
+            .difference(&self.patterns)
+            .cloned()
+            .collect();
         let pattern_bytes: usize = new_patterns.iter().map(Pattern::memory_bytes).sum();
         self.budget.charge(version.bytes + pattern_bytes)?;
         self.compiled.extend(new_patterns.iter().cloned());
         self.patterns.extend(new_patterns);
-        let numbered = NumberedVersion { number: self.version_count, version };
+        let numbered = NumberedVersion {
+            number: self.version_count,
+            version,
+        };
         self.version_count += 1;
-        self.by_outline.entry(outline).or_default().push(numbered.clone());
+        self.by_outline
+            .entry(outline)
+            .or_default()
+            .push(numbered.clone());
         Ok(numbered)
     }
 }
@@ -320,7 +374,11 @@ impl Version {
             backends_of(&declarations).into_iter().cloned().collect();
         backends.shrink_to_fit();
         let bytes = footprint::of_declarations(&declarations, &backends);
-        Version { declarations, backends, bytes }
+        Version {
+            declarations,
+            backends,
+            bytes,
+        }
     }
 
     fn outline(&self) -> Outline {
@@ -361,7 +419,11 @@ fn sets_of_tags<'a>(instances: &[Registration<'a>]) -> Vec<ReadSet<'a>> {
     let rank = |instance: &Registration<'_>| (!instance.is_healthy, Reverse(instance.index));
     let mut by_tags = SortedMap::new();
     for &instance in instances {
-        let new = ReadSet { latest: instance, first_index: instance.index, version: None };
+        let new = ReadSet {
+            latest: instance,
+            first_index: instance.index,
+            version: None,
+        };
         let set = by_tags.entry(instance.tags).or_insert(new);
         set.first_index = set.first_index.min(instance.index);
         if rank(&instance) < rank(&set.latest) {
@@ -378,7 +440,10 @@ fn positions_by_age(by_tags: &SortedMap<Vec<String>, TagSet>) -> Vec<usize> {
     let mut sets: Vec<&TagSet> = by_tags.values().collect();
     sets.order_by_key(|set| (set.first_index, Reverse(set.position)));
     let mut seen = BTreeSet::new();
-    sets.iter().filter_map(|set| set.position).filter(|position| seen.insert(*position)).collect()
+    sets.iter()
+        .filter_map(|set| set.position)
+        .filter(|position| seen.insert(*position))
+        .collect()
 }
 
 /// Chooses the latest usable definition of each name, or the latest if none is usable. So a bad tag

@@ -27,7 +27,11 @@ impl Summary {
                 operator_backends.extend(route.action.backends().cloned());
             }
         }
-        Summary { warnings: warnings(table), closed_routes, operator_backends }
+        Summary {
+            warnings: warnings(table),
+            closed_routes,
+            operator_backends,
+        }
     }
 }
 
@@ -42,7 +46,11 @@ fn warnings(table: &Table) -> Vec<Warning> {
     warnings.extend(table.names.warnings());
     for (name, resolved) in table.resolved.iter() {
         if let Some(service) = table.services.get(name.as_str()) {
-            warnings.extend(table.names.unused_protections(name, service, &resolved.left_out));
+            warnings.extend(
+                table
+                    .names
+                    .unused_protections(name, service, &resolved.left_out),
+            );
         }
     }
 
@@ -50,7 +58,12 @@ fn warnings(table: &Table) -> Vec<Warning> {
     warnings.extend(cookies::warnings(serving.map(|entry| &entry.route)));
 
     for entry in table.entries() {
-        warnings.extend(table.usage.https_hosts.warning(&entry.route, &table.settings));
+        warnings.extend(
+            table
+                .usage
+                .https_hosts
+                .warning(&entry.route, &table.settings),
+        );
     }
     warnings.extend(bypasses::warnings(table));
     warnings.into_iter().collect()

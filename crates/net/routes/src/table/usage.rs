@@ -51,13 +51,19 @@ impl Usage {
         // Additions come first, so that what stays in use never drops to zero.
         for (entry, step) in added.chain(removed) {
             let route = &entry.route;
-            for key in route.action.backends().chain(route.steps.iter().filter_map(Step::backend)) {
+            for key in route
+                .action
+                .backends()
+                .chain(route.steps.iter().filter_map(Step::backend))
+            {
                 if add(&mut self.backends, key, step) == 0 {
                     changes.backends_removed.push(key.clone());
                 }
             }
             for host in &entry.tls_hosts {
-                hosts_before.entry(host.name.as_str()).or_insert_with(|| self.tls_host(&host.name));
+                hosts_before
+                    .entry(host.name.as_str())
+                    .or_insert_with(|| self.tls_host(&host.name));
                 self.count_host(entry, host, step);
             }
             self.https_hosts.count(entry, step);
@@ -100,16 +106,23 @@ impl Usage {
 
     /// The name is in lower case.
     pub fn asks_client_certificate(&self, name: &str) -> bool {
-        let asks =
-            |key: &str| self.hosts.get(key).is_some_and(|usage| usage.with_client_certificate > 0);
-        let mut parents = name.match_indices('.').filter_map(|(dot, _)| name.get(dot..));
+        let asks = |key: &str| {
+            self.hosts
+                .get(key)
+                .is_some_and(|usage| usage.with_client_certificate > 0)
+        };
+        let mut parents = name
+            .match_indices('.')
+            .filter_map(|(dot, _)| name.get(dot..));
         self.hostless_certificate_routes > 0
             || asks(name)
             || parents.any(|parent| asks(&format!("*{parent}")))
     }
 
     pub fn https_routes(&self, listener: &str, name: &str) -> HttpsRoutes {
-        let Some(usage) = self.hosts.get(name) else { return HttpsRoutes::default() };
+        let Some(usage) = self.hosts.get(name) else {
+            return HttpsRoutes::default();
+        };
         let mut routes = usage.https;
         if let Some((_, placed)) = usage.placed_https.iter().find(|(own, _)| own == listener) {
             routes.all += placed.all;
@@ -134,7 +147,11 @@ impl Usage {
         };
         let mut usage = self.hosts.take(host.name.as_str());
         for listener in route.listeners.iter().filter(|_| !route.transport.is_tcp()) {
-            match usage.placed_https.iter_mut().find(|(own, _)| own == listener) {
+            match usage
+                .placed_https
+                .iter_mut()
+                .find(|(own, _)| own == listener)
+            {
                 Some((_, routes)) => count(routes),
                 None => {
                     let mut routes = HttpsRoutes::default();
@@ -162,7 +179,10 @@ pub(super) fn is_unplaced_tls(route: &Route) -> bool {
 }
 
 fn is_tls(route: &Route) -> bool {
-    matches!(route.transport, Transport::TlsTerminated | Transport::TlsPassthrough)
+    matches!(
+        route.transport,
+        Transport::TlsTerminated | Transport::TlsPassthrough
+    )
 }
 
 /// True if it matches only whole names, and patterns such as `*.example.org`.

@@ -28,7 +28,11 @@ pub(super) fn settle(
     let mut routes = Vec::<Route>::new();
     for (version, route) in declared {
         if let Some(name) = router_name(&route) {
-            let new = Latest { version, positions: Vec::new(), strictest: None };
+            let new = Latest {
+                version,
+                positions: Vec::new(),
+                strictest: None,
+            };
             let latest = routers.entry(name).or_insert(new);
             if latest.version == version {
                 latest.positions.push(routes.len());
@@ -58,8 +62,15 @@ fn router_name(route: &Route) -> Option<(Origin, bool)> {
 
 impl Latest {
     fn add_guards(&mut self, routes: &[Route], older: &Route) {
-        let own = self.positions.first().and_then(|position| routes.get(*position));
-        guards::inherit(self.strictest.get_or_insert_with(|| own.unwrap_or(older).clone()), older);
+        let own = self
+            .positions
+            .first()
+            .and_then(|position| routes.get(*position));
+        guards::inherit(
+            self.strictest
+                .get_or_insert_with(|| own.unwrap_or(older).clone()),
+            older,
+        );
     }
 
     /// Adds the instances of an older version. True if its route must stay too: a less specific
@@ -72,7 +83,9 @@ impl Latest {
     ) -> bool {
         let (mut is_covered, mut is_same) = (false, false);
         for position in &self.positions {
-            let Some(route) = routes.get_mut(*position) else { continue };
+            let Some(route) = routes.get_mut(*position) else {
+                continue;
+            };
             let is_pooled = add_splits(&mut route.action, &older.action);
             let matches_alike = MatchKey::of(route) == MatchKey::of(older);
             is_covered |= matches_alike;

@@ -46,7 +46,12 @@ pub(super) fn find<'a>(
     accepts: impl Fn(&Entry) -> bool,
 ) -> Option<&'a Arc<Entry>> {
     let first = index.find(request.host, request.path, &accepts)?;
-    let Standing { is_down, hides_tls_router, is_unplaced, .. } = first.standing;
+    let Standing {
+        is_down,
+        hides_tls_router,
+        is_unplaced,
+        ..
+    } = first.standing;
     match is_down || hides_tls_router || is_unplaced {
         true => find_again(index, request, &accepts),
         false => Some(first),
@@ -61,7 +66,10 @@ fn find_again<'a>(
 ) -> Option<&'a Arc<Entry>> {
     let mut matching = index.find_all(request.host, request.path, accepts);
     // If a route names this listener, the unknown name stands for another one.
-    if matching.iter().any(|entry| !entry.route.listeners.is_empty()) {
+    if matching
+        .iter()
+        .any(|entry| !entry.route.listeners.is_empty())
+    {
         matching.retain(|entry| !entry.standing.is_unplaced);
     }
     let best = |test: Test<'_>| matching.iter().copied().find(|entry| test(entry));
@@ -81,7 +89,9 @@ fn find_again<'a>(
     if !first.standing.is_down {
         return healthy;
     }
-    healthy.filter(|healthy| may_take_over(healthy, first, request.host, best)).or(Some(first))
+    healthy
+        .filter(|healthy| may_take_over(healthy, first, request.host, best))
+        .or(Some(first))
 }
 
 /// The route of a request with TLS. `find` returns the best of its routes that pass a test.
@@ -95,9 +105,18 @@ fn for_https<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'
         tls_first(|test| find(&|entry| test(entry) && services(entry).any(|own| own == service)))
     };
     let origin = winner.route.origin.service();
-    let pooled = winner.route.action.backends().map(|key| key.service.as_str());
-    let owners = origin.into_iter().chain(pooled.filter(|service| Some(*service) != origin));
-    owners.filter_map(alone).find(|own| !protects_like(winner, &own.route)).or(Some(winner))
+    let pooled = winner
+        .route
+        .action
+        .backends()
+        .map(|key| key.service.as_str());
+    let owners = origin
+        .into_iter()
+        .chain(pooled.filter(|service| Some(*service) != origin));
+    owners
+        .filter_map(alone)
+        .find(|own| !protects_like(winner, &own.route))
+        .or(Some(winner))
 }
 
 /// Lets a `tls` router come before one without. Where the first route hides none of its own
@@ -111,7 +130,12 @@ fn tls_first<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'
     }
     let secure = find(&|entry| is_tls_router(&entry.route))?;
     let excepts_others = is_exception(&first.route) && is_guarded_like(&secure.route, &first.route);
-    find(&|Entry { id, route, standing, .. }| {
+    find(&|Entry {
+               id,
+               route,
+               standing,
+               ..
+           }| {
         let own = declared(secure).find(|own| own.origin.service() == route.origin.service());
         let yields = standing.hides_tls_router && comes_before(own.unwrap_or(&secure.route), route);
         let is_excepted = excepts_others && *id != first.id;
@@ -161,7 +185,10 @@ impl TlsRouters {
             return;
         };
         for name in hosts {
-            let lowest = self.by_host.entry(name.to_owned()).or_insert(route.priority);
+            let lowest = self
+                .by_host
+                .entry(name.to_owned())
+                .or_insert(route.priority);
             *lowest = route.priority.max(*lowest);
         }
     }
@@ -169,12 +196,17 @@ impl TlsRouters {
     /// A router that names only listeners for HTTPS is meant for them, so its priority counts.
     pub fn are_hidden_by(&self, route: &Route, settings: &Settings) -> bool {
         let is_on = |has_tls: bool| {
-            let mut listeners = settings.listeners.iter().filter(|listener| !listener.is_tcp);
+            let mut listeners = settings
+                .listeners
+                .iter()
+                .filter(|listener| !listener.is_tcp);
             listeners.any(|listener| listener.has_tls == has_tls && route.is_on(&listener.name))
         };
         let lowest = || match whole_hosts(&route.condition) {
             Some(hosts) => {
-                let named = hosts.into_iter().filter_map(|name| self.by_host.get(name).copied());
+                let named = hosts
+                    .into_iter()
+                    .filter_map(|name| self.by_host.get(name).copied());
                 named.max().max(self.of_patterns)
             }
             None => self.of_all,
@@ -191,7 +223,10 @@ impl TlsRouters {
 /// True for a router that takes a path from later ones on purpose, such as an open webhook.
 fn is_exception(route: &Route) -> bool {
     needs_path(&route.condition)
-        && !route.steps.iter().any(|step| matches!(step, Step::Redirect(_)))
+        && !route
+            .steps
+            .iter()
+            .any(|step| matches!(step, Step::Redirect(_)))
 }
 
 /// True if it matches only paths that it names.
@@ -238,7 +273,9 @@ fn comes_before(secure: &Route, plain: &Route) -> bool {
 /// True if two conditions are equal, or both name this host and differ only in further hosts.
 fn is_same_for(host: &str, one: &Condition, other: &Condition) -> bool {
     let names_host = |condition: &Condition| {
-        let lists = conjuncts(condition).iter().filter(|part| is_host_list(part));
+        let lists = conjuncts(condition)
+            .iter()
+            .filter(|part| is_host_list(part));
         lists.flat_map(alternatives).any(|part| match part {
             Condition::Host(name) => name.eq_ignore_ascii_case(host::name(host)),
             _ => false,
@@ -264,7 +301,9 @@ fn alternatives(condition: &Condition) -> &[Condition] {
 }
 
 fn is_host_list(condition: &Condition) -> bool {
-    alternatives(condition).iter().all(|part| matches!(part, Condition::Host(_)))
+    alternatives(condition)
+        .iter()
+        .all(|part| matches!(part, Condition::Host(_)))
 }
 
 /// None if it may match other hosts too.

@@ -50,8 +50,13 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String]) -> Vec<DeclaredRoute> {
         (matches!(name, "allow" | "deny") && value.starts_with("ip:")).then_some(name)
     });
     if let Some(name) = stray {
-        let problem = invalid(name, "it is a tag of its own, so move it into the tag of its route");
-        routes.iter_mut().for_each(|route| route.parts.insert(0, Part::Closed(problem.clone())));
+        let problem = invalid(
+            name,
+            "it is a tag of its own, so move it into the tag of its route",
+        );
+        routes
+            .iter_mut()
+            .for_each(|route| route.parts.insert(0, Part::Closed(problem.clone())));
     }
     routes
 }
@@ -77,7 +82,9 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
         }
     }
     let route = route(reader, &subject, source, options);
-    route.map_err(|problem| reader.warn(&subject, problem, Effect::Dropped)).ok()
+    route
+        .map_err(|problem| reader.warn(&subject, problem, Effect::Dropped))
+        .ok()
 }
 
 fn route(
@@ -91,42 +98,64 @@ fn route(
     }
     let text = match reader.settings.datacenter.as_str() {
         "" => source.to_owned(),
-        datacenter => source.replace("${DC}", datacenter).replace("$DC", datacenter),
+        datacenter => source
+            .replace("${DC}", datacenter)
+            .replace("$DC", datacenter),
     };
     let source = Source::parse(&text).map_err(|reason| invalid(subject, reason))?;
     let is_only_port = source.host.is_empty() && source.path.is_empty();
     let is_tcp = options.is_tcp || is_only_port;
     let on_port = Vec::from_iter(source.port.map(|port| format!(":{port}")));
     let (transport, listeners) = match source.port {
-        _ if is_tcp => {
-            (source.tcp_transport().map_err(|reason| invalid(subject, reason))?, on_port)
-        }
+        _ if is_tcp => (
+            source
+                .tcp_transport()
+                .map_err(|reason| invalid(subject, reason))?,
+            on_port,
+        ),
         // Clients leave these two out of their URLs, whichever ports the balancer has.
         Some(80) => (Transport::Http, Vec::new()),
         Some(443) => (Transport::Https, Vec::new()),
         _ => (Transport::HttpOrHttps, on_port),
     };
     for name in options.http_only.iter().filter(|_| is_tcp) {
-        let problem = invalid(name, "a TCP route cannot have it, so remove it or proto=tcp");
+        let problem = invalid(
+            name,
+            "a TCP route cannot have it, so remove it or proto=tcp",
+        );
         match name.as_str() {
             "auth" | "redirect" => options.parts.insert(0, Part::Closed(problem)),
             _ => reader.warn(subject, problem, Effect::Served),
         }
     }
     if !is_tcp && options.backend.proxy_protocol.take().is_some() {
-        reader.warn(subject, invalid("pxyproto", "it needs proto=tcp"), Effect::Served);
+        reader.warn(
+            subject,
+            invalid("pxyproto", "it needs proto=tcp"),
+            Effect::Served,
+        );
     }
     let host = host_condition(reader, subject, source.host)?;
-    let path = if source.path.is_empty() { "/" } else { source.path };
+    let path = if source.path.is_empty() {
+        "/"
+    } else {
+        source.path
+    };
     let spelled_host = text.split('/').next().unwrap_or_default();
     let (parts, action) = options.finish(reader.service, &text, is_tcp)?;
     Ok(DeclaredRoute {
-        origin: Origin::Fabio { service: reader.service.to_owned(), prefix: subject.to_owned() },
+        origin: Origin::Fabio {
+            service: reader.service.to_owned(),
+            prefix: subject.to_owned(),
+        },
         priority: Priority::fabio(spelled_host, path),
         listeners,
         transport,
         condition: Condition::all([host, Condition::path_prefix(path)]),
-        tls: TlsNeeds { wants_acme: transport.terminates_tls(), ..TlsNeeds::default() },
+        tls: TlsNeeds {
+            wants_acme: transport.terminates_tls(),
+            ..TlsNeeds::default()
+        },
         parts,
         target: Target::Action(action),
     })
@@ -142,10 +171,20 @@ impl<'a> Source<'a> {
         }
         let (address, path) = text.split_at(text.find('/').unwrap_or(text.len()));
         let Some((host, port)) = address.rsplit_once(':') else {
-            return Ok(Source { host: address, port: None, path });
+            return Ok(Source {
+                host: address,
+                port: None,
+                path,
+            });
         };
-        let port = port.parse().map_err(|_| "write it as HOST/PATH or HOST:PORT/PATH")?;
-        Ok(Source { host, port: Some(port), path })
+        let port = port
+            .parse()
+            .map_err(|_| "write it as HOST/PATH or HOST:PORT/PATH")?;
+        Ok(Source {
+            host,
+            port: Some(port),
+            path,
+        })
     }
 
     fn tcp_transport(&self) -> Result<Transport, &'static str> {
@@ -177,7 +216,9 @@ impl RouteOptions {
         match name {
             "allow" => self.parts.push(Part::Step(Step::Allow(networks()?))),
             "deny" => self.parts.push(Part::Step(Step::Deny(networks()?))),
-            "auth" => self.auth.push(Part::Middleware(Reference::Operator(shortened(value)))),
+            "auth" => self
+                .auth
+                .push(Part::Middleware(Reference::Operator(shortened(value)))),
             "strip" => self.strip = Some(path()?),
             "prepend" => self.prepend = Some(path()?),
             "redirect" => self.redirect = Some(redirect(value)),
@@ -217,7 +258,12 @@ impl RouteOptions {
         source: &str,
         is_tcp: bool,
     ) -> Result<(Vec<Part>, Action), Problem> {
-        let RouteOptions { mut parts, mut backend, weight_millionths, .. } = self;
+        let RouteOptions {
+            mut parts,
+            mut backend,
+            weight_millionths,
+            ..
+        } = self;
         let mut rewrites = Vec::new();
         if is_tcp {
             backend.host = HostHeader::Client;
@@ -236,8 +282,18 @@ impl RouteOptions {
         backend.service = service.to_owned();
         backend.subset = Subset::Declared(name.join(", "));
         let share = weight_millionths.map_or(Share::Even, Share::EachInstance);
-        let splits = vec![Split { backend, share, rewrites }];
-        Ok((parts, Action::Forward(Forward { splits, sticky: None })))
+        let splits = vec![Split {
+            backend,
+            share,
+            rewrites,
+        }];
+        Ok((
+            parts,
+            Action::Forward(Forward {
+                splits,
+                sticky: None,
+            }),
+        ))
     }
 }
 
@@ -250,7 +306,9 @@ fn may_protect(word: &str) -> bool {
         |known: &&str| edit_distance(name, known) <= 2 && !matches!(name, "path" | "port");
     ["allow", "auth", "deny", "proto"].iter().any(is_near)
         || word.contains("ip:")
-        || word.split([',', '=']).any(|item| parse_network(item).is_ok())
+        || word
+            .split([',', '='])
+            .any(|item| parse_network(item).is_ok())
 }
 
 fn host_condition(reader: &Reader<'_>, subject: &str, glob: &str) -> Result<Condition, Problem> {
@@ -272,7 +330,9 @@ fn host_condition(reader: &Reader<'_>, subject: &str, glob: &str) -> Result<Cond
     let regex: Option<String> = glob.chars().map(translated).collect();
     let reason = "use only a host name with *, ? and {a,b} before the path";
     let regex = regex.ok_or_else(|| invalid(subject, reason))?;
-    reader.pattern(subject, &format!("^(?:{regex})$")).map(Condition::HostRegex)
+    reader
+        .pattern(subject, &format!("^(?:{regex})$"))
+        .map(Condition::HostRegex)
 }
 
 fn redirect(value: &str) -> Result<Redirect, Problem> {
@@ -282,15 +342,23 @@ fn redirect(value: &str) -> Result<Redirect, Problem> {
             target: RedirectTarget::Template(url.to_owned()),
             status: RedirectStatus::Fixed(status),
         }),
-        _ => Err(invalid("redirect", "set it to a status from 300 to 399, a comma and a URL")),
+        _ => Err(invalid(
+            "redirect",
+            "set it to a status from 300 to 399, a comma and a URL",
+        )),
     }
 }
 
 /// Zero for a weight that is not positive, which means no fixed share.
 fn millionths(text: &str) -> Option<u32> {
-    let weight = text.parse::<f64>().ok().filter(|weight| weight.is_finite())?;
+    let weight = text
+        .parse::<f64>()
+        .ok()
+        .filter(|weight| weight.is_finite())?;
     if weight <= 0.0 {
         return Some(0);
     }
-    format!("{:.0}", (weight * f64::from(Share::WHOLE)).max(1.0)).parse().ok()
+    format!("{:.0}", (weight * f64::from(Share::WHOLE)).max(1.0))
+        .parse()
+        .ok()
 }

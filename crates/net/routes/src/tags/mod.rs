@@ -24,16 +24,31 @@ pub fn read(
 ) -> Result<Declarations, Problem> {
     let reader = Reader::new(service, &settings.tags, room);
     let mut declared = Declarations::default();
-    if tags.iter().filter(|tag| is_routing_tag(tag, &settings.tags)).count() > ROUTING_TAGS_MAX {
+    if tags
+        .iter()
+        .filter(|tag| is_routing_tag(tag, &settings.tags))
+        .count()
+        > ROUTING_TAGS_MAX
+    {
         // The tags beyond the limit might protect the routes of the others.
         reader.warn(
             "",
-            Problem::TooMany { what: "routing tags", max: ROUTING_TAGS_MAX },
+            Problem::TooMany {
+                what: "routing tags",
+                max: ROUTING_TAGS_MAX,
+            },
             Effect::Dropped,
         );
     } else if service.len() > SERVICE_NAME_BYTES_MAX {
         let what = "bytes in the name of the service";
-        reader.warn("", Problem::TooMany { what, max: SERVICE_NAME_BYTES_MAX }, Effect::Dropped);
+        reader.warn(
+            "",
+            Problem::TooMany {
+                what,
+                max: SERVICE_NAME_BYTES_MAX,
+            },
+            Effect::Dropped,
+        );
     } else {
         declared.routes = fabio::read(&reader, tags);
         traefik::read(&reader, tags, &mut declared);

@@ -45,12 +45,20 @@ impl<'a> Reader<'a> {
             return;
         }
         let service = self.service.to_owned();
-        warnings.push(Warning { service, subject: shortened(subject), problem, effect });
+        warnings.push(Warning {
+            service,
+            subject: shortened(subject),
+            problem,
+            effect,
+        });
     }
 
     pub fn pattern(&self, option: &str, text: &str) -> Result<Pattern, Problem> {
         if self.pattern_count.get() == TAG_PATTERNS_MAX {
-            return Err(Problem::TooMany { what: "regular expressions", max: TAG_PATTERNS_MAX });
+            return Err(Problem::TooMany {
+                what: "regular expressions",
+                max: TAG_PATTERNS_MAX,
+            });
         }
         self.pattern_count.set(self.pattern_count.get() + 1);
         self.check_room()?;
@@ -59,7 +67,8 @@ impl<'a> Reader<'a> {
             Some(known) => known.clone(),
             None => {
                 let new = Pattern::new(text).map_err(|error| invalid(option, error.to_string()))?;
-                self.compiled_bytes.set(self.compiled_bytes.get() + new.memory_bytes());
+                self.compiled_bytes
+                    .set(self.compiled_bytes.get() + new.memory_bytes());
                 new
             }
         };
@@ -71,7 +80,11 @@ impl<'a> Reader<'a> {
     pub fn finish(self, declared: Declarations) -> Result<Declarations, Problem> {
         self.check_room()?;
         let warnings = self.warnings.into_inner();
-        Ok(Declarations { warnings, patterns: self.patterns.into_inner(), ..declared })
+        Ok(Declarations {
+            warnings,
+            patterns: self.patterns.into_inner(),
+            ..declared
+        })
     }
 
     fn check_room(&self) -> Result<(), Problem> {
@@ -83,11 +96,17 @@ impl<'a> Reader<'a> {
 }
 
 pub(super) fn invalid(option: &str, reason: impl Into<String>) -> Problem {
-    Problem::Invalid { option: shortened(option), reason: reason.into() }
+    Problem::Invalid {
+        option: shortened(option),
+        reason: reason.into(),
+    }
 }
 
 pub(super) fn too_long() -> Problem {
-    Problem::TooMany { what: "bytes in a tag", max: ROUTING_TAG_BYTES_MAX }
+    Problem::TooMany {
+        what: "bytes in a tag",
+        max: ROUTING_TAG_BYTES_MAX,
+    }
 }
 
 /// A part of a tag, short enough for a log line.

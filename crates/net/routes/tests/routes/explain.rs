@@ -22,15 +22,30 @@ fn example() -> Table {
             {"host": "db.example.org", "protocol": "passthrough", "service": "db"},
         ],
     }));
-    register(&mut table, "web", &[&["urlprefix-a.example.org/", "urlprefix-a.example.com/"]]);
-    register(&mut table, "api", &[&["urlprefix-a.example.org/api strip=/api"]]);
-    register(&mut table, "shut", &[&["urlprefix-a.example.org/shut auth=none"]]);
+    register(
+        &mut table,
+        "web",
+        &[&["urlprefix-a.example.org/", "urlprefix-a.example.com/"]],
+    );
+    register(
+        &mut table,
+        "api",
+        &[&["urlprefix-a.example.org/api strip=/api"]],
+    );
+    register(
+        &mut table,
+        "shut",
+        &[&["urlprefix-a.example.org/shut auth=none"]],
+    );
     table
 }
 
 fn ask(table: &Table, url: &str, client: Option<[u8; 4]>) -> Explanation {
-    let question =
-        Question { url: url.into(), client: client.map(Into::into), ..Question::default() };
+    let question = Question {
+        url: url.into(),
+        client: client.map(Into::into),
+        ..Question::default()
+    };
     explain(table, &LeftOutInstances::default(), &question).unwrap()
 }
 
@@ -38,13 +53,43 @@ fn ask(table: &Table, url: &str, client: Option<[u8; 4]>) -> Explanation {
 fn each_request_gets_its_outcome_and_its_path() {
     let table = example();
     for (url, outcome, status, target) in [
-        ("https://a.example.org/api/x?q", Outcome::Forward, None, Some("/x")),
+        (
+            "https://a.example.org/api/x?q",
+            Outcome::Forward,
+            None,
+            Some("/x"),
+        ),
         ("a.example.org", Outcome::Forward, None, Some("/")),
-        ("http://a.example.org/x/../admin/y", Outcome::Forward, None, Some("/v1/y")),
-        ("http://a.example.org//admin", Outcome::Refused, Some(400), None),
-        ("http://a.example.org/api../x", Outcome::Refused, Some(400), None),
-        ("http://a.example.org/shut", Outcome::Closed, Some(503), None),
-        ("http://old.example.org/x?q", Outcome::Redirect, Some(301), Some("https://b/x?q")),
+        (
+            "http://a.example.org/x/../admin/y",
+            Outcome::Forward,
+            None,
+            Some("/v1/y"),
+        ),
+        (
+            "http://a.example.org//admin",
+            Outcome::Refused,
+            Some(400),
+            None,
+        ),
+        (
+            "http://a.example.org/api../x",
+            Outcome::Refused,
+            Some(400),
+            None,
+        ),
+        (
+            "http://a.example.org/shut",
+            Outcome::Closed,
+            Some(503),
+            None,
+        ),
+        (
+            "http://old.example.org/x?q",
+            Outcome::Redirect,
+            Some(301),
+            Some("https://b/x?q"),
+        ),
         ("https://db.example.org/", Outcome::Forward, None, None),
         ("http://b.example.org/", Outcome::NoRoute, Some(404), None),
         ("tcp://b:5432", Outcome::NoRoute, None, None),
@@ -54,7 +99,10 @@ fn each_request_gets_its_outcome_and_its_path() {
         assert_eq!(actual, (outcome, status, target.map(String::from)), "{url}");
     }
     let status = |client| ask(&table, "a.example.org/admin", Some(client)).status;
-    assert_eq!([status([10, 0, 0, 1]), status([11, 0, 0, 1])], [None, Some(403)]);
+    assert_eq!(
+        [status([10, 0, 0, 1]), status([11, 0, 0, 1])],
+        [None, Some(403)]
+    );
 }
 
 #[test]
@@ -70,7 +118,10 @@ fn the_other_routes_say_why_they_lose() {
     ];
     assert_eq!(reasons, expected);
     let refused = ask(&table, "http://a.example.com/", None);
-    assert!(refused.warnings[0].text.contains("allowed_hosts"), "{refused:?}");
+    assert!(
+        refused.warnings[0].text.contains("allowed_hosts"),
+        "{refused:?}"
+    );
 }
 
 #[test]
@@ -80,9 +131,15 @@ fn the_listing_is_in_order_and_has_no_secret() {
     let services = Vec::from_iter(all.routes.iter().map(|route| route.service.as_str()));
     assert_eq!(services, ["", "", "", "", "shut", "api", "web"]);
     let json = serde_json::to_string(&all).unwrap();
-    assert_eq!(serde_json::from_slice::<Listing>(json.as_bytes()).unwrap(), all);
+    assert_eq!(
+        serde_json::from_slice::<Listing>(json.as_bytes()).unwrap(),
+        all
+    );
     let explained = serde_json::to_string(&ask(&table, "a.example.org/admin", None)).unwrap();
-    assert!(!json.contains("sesame") && !explained.contains("sesame"), "{json} {explained}");
+    assert!(
+        !json.contains("sesame") && !explained.contains("sesame"),
+        "{json} {explained}"
+    );
 }
 
 #[test]
@@ -93,22 +150,35 @@ fn a_bad_question_gets_an_error() {
         explain(
             &table,
             &LeftOutInstances::default(),
-            &Question { url: url.into(), listener, ..Question::default() },
+            &Question {
+                url: url.into(),
+                listener,
+                ..Question::default()
+            },
         )
         .unwrap_err()
     };
     assert_eq!(error("ftp://a", None), QuestionError::Scheme);
     assert_eq!(error("http://ann:sesame@a/", None), QuestionError::Host);
     assert_eq!(error("", None), QuestionError::Host);
-    assert!(matches!(error("http://a", Some("websecure")), QuestionError::NoListener(_)));
+    assert!(matches!(
+        error("http://a", Some("websecure")),
+        QuestionError::NoListener(_)
+    ));
 }
 
 #[test]
 fn a_host_that_names_no_service_gets_404() {
     let table = table(json!({"service": "*"}));
-    assert_eq!(ask(&table, "http://Web.service.consul:80/", None).summary, "forward to web");
+    assert_eq!(
+        ask(&table, "http://Web.service.consul:80/", None).summary,
+        "forward to web"
+    );
     let refused = ask(&table, "http://web.example.org/", None);
-    assert_eq!((refused.outcome, refused.status), (Outcome::NoRoute, Some(404)));
+    assert_eq!(
+        (refused.outcome, refused.status),
+        (Outcome::NoRoute, Some(404))
+    );
 }
 
 #[test]
@@ -127,13 +197,22 @@ fn a_route_that_needs_a_certificate_forwards_no_plain_request() {
 #[test]
 fn a_redirect_to_the_same_url_leaves_the_request_to_the_next_route() {
     let mut table = table(json!({}));
-    let tags = ["urlprefix-r/", "urlprefix-r:80/ redirect=301,https://r$path"];
+    let tags = [
+        "urlprefix-r/",
+        "urlprefix-r:80/ redirect=301,https://r$path",
+    ];
     register(&mut table, "web", &[&tags]);
     assert_eq!(ask(&table, "http://r/a", None).status, Some(301));
     let headers = vec![("x-forwarded-proto".to_owned(), "https".to_owned())];
-    let question = Question { url: "http://r/a".into(), headers, ..Question::default() };
+    let question = Question {
+        url: "http://r/a".into(),
+        headers,
+        ..Question::default()
+    };
     assert_eq!(
-        explain(&table, &LeftOutInstances::default(), &question).unwrap().outcome,
+        explain(&table, &LeftOutInstances::default(), &question)
+            .unwrap()
+            .outcome,
         Outcome::Forward
     );
 }
@@ -144,25 +223,47 @@ fn a_fabio_route_is_refused_for_an_address_that_the_request_has_passed() {
     register(&mut table, "web", &[&["urlprefix-a/ allow=ip:10.0.0.0/8"]]);
     let headers = vec![("x-forwarded-for".to_owned(), "192.0.2.1".to_owned())];
     let client = Some([10, 0, 0, 1].into());
-    let question = Question { url: "http://a/".into(), headers, client, ..Question::default() };
-    assert_eq!(explain(&table, &LeftOutInstances::default(), &question).unwrap().status, Some(403));
+    let question = Question {
+        url: "http://a/".into(),
+        headers,
+        client,
+        ..Question::default()
+    };
+    assert_eq!(
+        explain(&table, &LeftOutInstances::default(), &question)
+            .unwrap()
+            .status,
+        Some(403)
+    );
 }
 
 /// The newer instance of `shop` is left out, because its router uses an unknown middleware.
 fn shop_with_a_bad_instance() -> Table {
-    let (enable, rule) = ("traefik.enable=true", "traefik.http.routers.site.rule=Host(`a`)");
+    let (enable, rule) = (
+        "traefik.enable=true",
+        "traefik.http.routers.site.rule=Host(`a`)",
+    );
     let unknown = "traefik.http.routers.site.middlewares=login";
     let mut table = table(json!({}));
-    register(&mut table, "shop", &[&[enable, rule], &[enable, rule, unknown]]);
+    register(
+        &mut table,
+        "shop",
+        &[&[enable, rule], &[enable, rule, unknown]],
+    );
     table
 }
 
 #[test]
 fn a_warning_names_its_own_instances_and_not_those_of_one_that_reads_the_same() {
     let table = shop_with_a_bad_instance();
-    let [warning] = table.warnings() else { panic!("{:?}", table.warnings()) };
+    let [warning] = table.warnings() else {
+        panic!("{:?}", table.warnings())
+    };
     let problem = Problem::Doubtful(warning.problem.to_string());
-    let lookalike = Warning { problem, ..warning.clone() };
+    let lookalike = Warning {
+        problem,
+        ..warning.clone()
+    };
     let mut left_out = LeftOutInstances::default();
     left_out.add(warning, "shop-2", "n1");
     left_out.add(&lookalike, "shop-3", "n1");
@@ -170,13 +271,23 @@ fn a_warning_names_its_own_instances_and_not_those_of_one_that_reads_the_same() 
     let rows = listing(&table, &left_out).warnings;
     assert_eq!(rows[0].instances, r#""shop-2" on "n1""#);
     assert_eq!(rows[0].text, format!(r#"{warning}: "shop-2" on "n1""#));
-    let question = Question { url: "http://a/".into(), ..Question::default() };
-    assert_eq!(explain(&table, &left_out, &question).unwrap().warnings, rows);
+    let question = Question {
+        url: "http://a/".into(),
+        ..Question::default()
+    };
+    assert_eq!(
+        explain(&table, &left_out, &question).unwrap().warnings,
+        rows
+    );
 }
 
 /// Logs and the field `Text` contain this form, so scripts may match it.
 #[test]
 fn a_warning_starts_with_the_service_and_the_name_in_its_tags() {
     let rows = listing(&shop_with_a_bad_instance(), &LeftOutInstances::default()).warnings;
-    assert!(rows[0].text.starts_with(r#"service "shop", "site": "#), "{}", rows[0].text);
+    assert!(
+        rows[0].text.starts_with(r#"service "shop", "site": "#),
+        "{}",
+        rows[0].text
+    );
 }

@@ -17,7 +17,13 @@ fn a_block_without_new_settings_stays_as_it_is() {
     from_flags["routes_from_tags"] = false.into();
     from_flags["allowed_hosts"] = json!([]);
     for block in [&old, &from_flags] {
-        assert_eq!(Settings::split(block), Ok(SplitBlock { front_door: None, rest: old.clone() }));
+        assert_eq!(
+            Settings::split(block),
+            Ok(SplitBlock {
+                front_door: None,
+                rest: old.clone()
+            })
+        );
     }
 }
 
@@ -31,12 +37,22 @@ fn a_front_door_is_split_off() {
         "middlewares": [{"office": [{"allow": ["10.0.0.0/8"]}]}, {"small": {"max_body_bytes": 9}}],
     });
     let SplitBlock { front_door, rest } = Settings::split(&block).unwrap();
-    assert_eq!(rest, json!({"retries": 1, "listen": "[::]:443", "service": NO_SERVICE}));
+    assert_eq!(
+        rest,
+        json!({"retries": 1, "listen": "[::]:443", "service": NO_SERVICE})
+    );
     let settings = front_door.unwrap();
-    let name = |name| settings.listener(name).map(|listener| listener.name.as_str());
+    let name = |name| {
+        settings
+            .listener(name)
+            .map(|listener| listener.name.as_str())
+    };
     let found = ["websecure", ":5432", "web"].map(name);
     assert_eq!(found, [Some("https"), Some("postgres"), None]);
-    assert_eq!(Vec::from_iter(settings.middlewares.keys()), ["office", "small"]);
+    assert_eq!(
+        Vec::from_iter(settings.middlewares.keys()),
+        ["office", "small"]
+    );
     assert_eq!(settings.access_log.unwrap().path, "-");
     assert!(settings.routes.is_empty());
 }
@@ -50,7 +66,10 @@ fn steps_have_a_fixed_order_and_hide_their_secrets() {
         "split": [{"tags": ["v1"], "percent": 90}, {"service": "next", "percent": 10}],
     }]}));
     let route = &settings.routes[0];
-    assert_eq!(route.condition.to_string(), "(host is a or host is b) and path is under /api");
+    assert_eq!(
+        route.condition.to_string(),
+        "(host is a or host is b) and path is under /api"
+    );
     let expected = [
         "allow only ",
         "limit each client to 5 requests in 1s, in bursts of 5",
@@ -58,8 +77,14 @@ fn steps_have_a_fixed_order_and_hide_their_secrets() {
         "strip /api",
         "request headers: set authorization",
     ];
-    assert_eq!(Vec::from_iter(route.steps.iter().map(Step::to_string)), expected);
-    assert_eq!(route.action.to_string(), "forward to api (tag v1), weight 90; next, weight 10");
+    assert_eq!(
+        Vec::from_iter(route.steps.iter().map(Step::to_string)),
+        expected
+    );
+    assert_eq!(
+        route.action.to_string(),
+        "forward to api (tag v1), weight 90; next, weight 10"
+    );
     assert!(!format!("{settings:?}").contains("sesame"));
 }
 
@@ -70,7 +95,10 @@ fn the_old_settings_keep_their_meaning() {
         "routes": [{"path": "/a", "service": "web"}, {"host": "", "service": "other"}],
     }));
     let is_all = |route: &Route| route.action.backends().all(|key| key.subset == Subset::All);
-    assert_eq!(Vec::from_iter(settings.routes.iter().map(is_all)), [false, true, false]);
+    assert_eq!(
+        Vec::from_iter(settings.routes.iter().map(is_all)),
+        [false, true, false]
+    );
     let by_host = read(&json!({"listen": ":80", "request_id": true, "service": "*"}));
     assert!(matches!(by_host.routes[0].action, Action::ForwardByHost(_)));
     let tcp = read(&json!({
@@ -84,28 +112,73 @@ fn the_old_settings_keep_their_meaning() {
 fn a_mistake_is_named_with_its_place() {
     let check = |extra: Value, expected: &str| {
         let mut block = json!({"listen": ":80", "service": "web"});
-        block.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+        block
+            .as_object_mut()
+            .unwrap()
+            .extend(extra.as_object().unwrap().clone());
         let error = Settings::split(&block).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{extra}: {error}");
     };
     let acme = json!({"accept_terms": true});
     for (extra, expected) in [
-        (json!({"route_from_tags": true}), "route_from_tags is unknown; did you mean routes_from"),
-        (json!({"listen_https": ":443"}), "listen_https needs a certificate"),
-        (json!({"listen_https": "443", "acme": acme}), "listen_https must be a port"),
+        (
+            json!({"route_from_tags": true}),
+            "route_from_tags is unknown; did you mean routes_from",
+        ),
+        (
+            json!({"listen_https": ":443"}),
+            "listen_https needs a certificate",
+        ),
+        (
+            json!({"listen_https": "443", "acme": acme}),
+            "listen_https must be a port",
+        ),
         (json!({"acme": acme}), "acme needs listen_https"),
         (json!({"acme": {}}), "acme.accept_terms must be true"),
-        (json!({"acme": {"eab_key_id": "a"}}), "acme.eab_key_id needs eab_key_file"),
-        (json!({"acme": {"key_prefix": "a/../b"}}), "acme.key_prefix must be a path"),
-        (json!({"acme": {"max_new_certificates": 1501}}), "acme.max_new_certificates must be at"),
-        (json!({"acme": [acme, acme]}), "acme.accept_terms is set twice"),
-        (json!({"acme": acme, "listen_https": ":1", "routes_from_tags": true}), "acme needs allo"),
-        (json!({"redirect_to_https": true}), "redirect_to_https needs both"),
-        (json!({"allowed_hosts": ["a"]}), "allowed_hosts has no effect"),
-        (json!({"allowed_hosts": ["a.*"], "routes_from_tags": true}), "allowed_hosts has \"a.*\""),
-        (json!({"tracing": {"otlp_endpoint": "a:1"}}), "tracing.otlp_endpoint must be a URL"),
-        (json!({"listeners": [{"name": "a", "listen": ":80"}]}), "listeners cannot share"),
-        (json!({"service": "", "request_id": true}), "service is missing"),
+        (
+            json!({"acme": {"eab_key_id": "a"}}),
+            "acme.eab_key_id needs eab_key_file",
+        ),
+        (
+            json!({"acme": {"key_prefix": "a/../b"}}),
+            "acme.key_prefix must be a path",
+        ),
+        (
+            json!({"acme": {"max_new_certificates": 1501}}),
+            "acme.max_new_certificates must be at",
+        ),
+        (
+            json!({"acme": [acme, acme]}),
+            "acme.accept_terms is set twice",
+        ),
+        (
+            json!({"acme": acme, "listen_https": ":1", "routes_from_tags": true}),
+            "acme needs allo",
+        ),
+        (
+            json!({"redirect_to_https": true}),
+            "redirect_to_https needs both",
+        ),
+        (
+            json!({"allowed_hosts": ["a"]}),
+            "allowed_hosts has no effect",
+        ),
+        (
+            json!({"allowed_hosts": ["a.*"], "routes_from_tags": true}),
+            "allowed_hosts has \"a.*\"",
+        ),
+        (
+            json!({"tracing": {"otlp_endpoint": "a:1"}}),
+            "tracing.otlp_endpoint must be a URL",
+        ),
+        (
+            json!({"listeners": [{"name": "a", "listen": ":80"}]}),
+            "listeners cannot share",
+        ),
+        (
+            json!({"service": "", "request_id": true}),
+            "service is missing",
+        ),
         (
             json!({
                 "service": "", "routes_from_tags": true, "tags": ["public"],
@@ -117,20 +190,56 @@ fn a_mistake_is_named_with_its_place() {
         check(extra, expected);
     }
     for (route, expected) in [
-        (json!({"servce": "a"}), ".servce is unknown; did you mean service?"),
+        (
+            json!({"servce": "a"}),
+            ".servce is unknown; did you mean service?",
+        ),
         (json!({"allow": ["::1"]}), " needs service, split"),
-        (json!({"service": "a", "allow": ["x"]}), ".allow[0] must be an address"),
-        (json!({"service": "a", "redirect": "/"}), " can only forward"),
+        (
+            json!({"service": "a", "allow": ["x"]}),
+            ".allow[0] must be an address",
+        ),
+        (
+            json!({"service": "a", "redirect": "/"}),
+            " can only forward",
+        ),
         (json!({"redirect": "/", "port": 1}), ".port has no effect"),
-        (json!({"split": [{"service": "a", "percent": 99}]}), ".split must add up to 100"),
-        (json!({"service": "a", "rate_limit": {"requests": 1, "period": 1}}), ".rate_limit.period"),
-        (json!({"service": "a", "basic_auth": {}}), ".basic_auth needs users"),
-        (json!({"service": "a", "middlewares": ["x"]}), ".middlewares has \"x\""),
-        (json!({"service": "a", "protocol": "tcp"}), " needs a listener for tcp"),
-        (json!({"service": "a", "protocol": "tcp", "path": "/"}), ".path does not work"),
-        (json!({"service": "a", "mesh": true}), ".mesh needs mesh_service"),
-        (json!({"service": "a", "client_certificate": true}), ".client_certificate needs"),
-        (json!({"service": "a", "request_headers": {"set": {"a": "\n"}}}), ".request_headers.set"),
+        (
+            json!({"split": [{"service": "a", "percent": 99}]}),
+            ".split must add up to 100",
+        ),
+        (
+            json!({"service": "a", "rate_limit": {"requests": 1, "period": 1}}),
+            ".rate_limit.period",
+        ),
+        (
+            json!({"service": "a", "basic_auth": {}}),
+            ".basic_auth needs users",
+        ),
+        (
+            json!({"service": "a", "middlewares": ["x"]}),
+            ".middlewares has \"x\"",
+        ),
+        (
+            json!({"service": "a", "protocol": "tcp"}),
+            " needs a listener for tcp",
+        ),
+        (
+            json!({"service": "a", "protocol": "tcp", "path": "/"}),
+            ".path does not work",
+        ),
+        (
+            json!({"service": "a", "mesh": true}),
+            ".mesh needs mesh_service",
+        ),
+        (
+            json!({"service": "a", "client_certificate": true}),
+            ".client_certificate needs",
+        ),
+        (
+            json!({"service": "a", "request_headers": {"set": {"a": "\n"}}}),
+            ".request_headers.set",
+        ),
     ] {
         check(json!({"routes": [route]}), &format!("routes[0]{expected}"));
     }
@@ -153,18 +262,30 @@ fn a_host_that_is_named_for_one_service_is_reserved() {
         ("shop", "shop.example.org", Claim::Whole),
         ("shop", "a.shop.net", Claim::Whole),
     ] {
-        assert_eq!(allowed.claim(service, pattern), expected, "{service} {pattern}");
+        assert_eq!(
+            allowed.claim(service, pattern),
+            expected,
+            "{service} {pattern}"
+        );
     }
 }
 
 #[test]
 fn an_allowed_url_covers_only_what_is_below_it() {
     let allowed_auth_urls = vec!["http://sso".to_owned(), "https://b/auth/".to_owned()];
-    let tags = TagSettings { allowed_auth_urls, ..TagSettings::default() };
+    let tags = TagSettings {
+        allowed_auth_urls,
+        ..TagSettings::default()
+    };
     for url in ["http://sso", "http://sso/a?b=%2F", "https://b/auth"] {
         assert!(tags.allows_auth_url(url), "{url}");
     }
-    for url in ["http://sso.example", "http://sso:1", "http://sso@b", "https://b/auth/../x"] {
+    for url in [
+        "http://sso.example",
+        "http://sso:1",
+        "http://sso@b",
+        "https://b/auth/../x",
+    ] {
         assert!(!tags.allows_auth_url(url), "{url}");
     }
 }
@@ -183,7 +304,10 @@ fn an_entry_that_no_request_reaches_gets_a_warning() {
         json!({"path": "/late"}),
     ];
     for route in &mut routes {
-        route.as_object_mut().unwrap().insert("service".to_owned(), "web".into());
+        route
+            .as_object_mut()
+            .unwrap()
+            .insert("service".to_owned(), "web".into());
     }
     let block = json!({"routes": routes, "service": "web", "allowed_hosts": ["a.org,b.org"]});
     let shown = Vec::from_iter(table(block).warnings().iter().map(ToString::to_string));
@@ -195,5 +319,11 @@ fn an_entry_that_no_request_reaches_gets_a_warning() {
         "setting routes[8]: routes[7] comes first",
     ];
     assert_eq!(shown.len(), expected.len(), "{shown:#?}");
-    assert!(shown.iter().zip(expected).all(|(text, start)| text.starts_with(start)), "{shown:#?}");
+    assert!(
+        shown
+            .iter()
+            .zip(expected)
+            .all(|(text, start)| text.starts_with(start)),
+        "{shown:#?}"
+    );
 }

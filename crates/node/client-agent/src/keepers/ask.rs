@@ -54,7 +54,10 @@ pub struct Keepers {
 impl Keepers {
     pub fn access(&self) -> Option<KeeperAccess> {
         let note = &self.pass.load_full()?.note;
-        Some(KeeperAccess { until_ms: note.until_ms, is_checked: note.is_checked })
+        Some(KeeperAccess {
+            until_ms: note.until_ms,
+            is_checked: note.is_checked,
+        })
     }
 
     /// The newest list of a service's instances that a server has signed.
@@ -71,7 +74,11 @@ impl Keepers {
                 old => {
                     let earlier =
                         old.and_then(|old| old.newest.get().unwrap_or(&old.earlier).clone());
-                    let list = Arc::new(List { asked_at: now, earlier, newest: OnceCell::new() });
+                    let list = Arc::new(List {
+                        asked_at: now,
+                        earlier,
+                        newest: OnceCell::new(),
+                    });
                     lists.insert(service.clone(), list.clone(), bytes(list.earlier.as_ref()));
                     list
                 }
@@ -98,7 +105,10 @@ async fn ask(pass: &Pass, keeper: SocketAddr, service: &ServiceName) -> Option<S
         frame::write_frame(&mut stream, &agent_message::encode(service)).await?;
         credentials::read::<Option<SealedRows>>(&mut stream, VIEW_BYTES_MAX).await
     };
-    let answer = timeout(ASK_TIME_MAX, exchange).await.map_err(io::Error::from).flatten();
+    let answer = timeout(ASK_TIME_MAX, exchange)
+        .await
+        .map_err(io::Error::from)
+        .flatten();
     let failed = |error: &io::Error| tracing::debug!(%keeper, %error, "a keeper does not answer");
     let list = answer.inspect_err(failed).ok()??;
     let is_true = pass.servers.have_signed(&list.seal, &list.signature)

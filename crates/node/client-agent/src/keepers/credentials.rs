@@ -66,12 +66,22 @@ impl Pass {
         let CallOutcome::KeeperNote(note, signature, servers) = call.await? else {
             return Err(ClusterError::UnknownRequest);
         };
-        let pass = Pass { certificate, key, note, signature, servers };
+        let pass = Pass {
+            certificate,
+            key,
+            note,
+            signature,
+            servers,
+        };
         let save = move || {
-            data_dir.iter().for_each(|dir| cache_file::write(&dir.join(FILE), &pass));
+            data_dir
+                .iter()
+                .for_each(|dir| cache_file::write(&dir.join(FILE), &pass));
             pass
         };
-        spawn_blocking(save).await.map_err(|_| ClusterError::Stopping)
+        spawn_blocking(save)
+            .await
+            .map_err(|_| ClusterError::Stopping)
     }
 
     pub async fn dial(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
@@ -84,8 +94,9 @@ impl Pass {
         config.resumption = Resumption::disabled();
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
-        let stream =
-            TlsConnector::from(Arc::new(config)).connect(address.ip().into(), socket).await?;
+        let stream = TlsConnector::from(Arc::new(config))
+            .connect(address.ip().into(), socket)
+            .await?;
         self.exchange_notes(stream.into()).await
     }
 
@@ -93,7 +104,10 @@ impl Pass {
         let (provider, verifier, chain, key) = self.tls_parts()?;
         let config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .and_then(|it| it.with_client_cert_verifier(verifier).with_single_cert(chain, key));
+            .and_then(|it| {
+                it.with_client_cert_verifier(verifier)
+                    .with_single_cert(chain, key)
+            });
         socket.set_nodelay(true)?;
         let stream = TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?)).accept(socket);
         self.exchange_notes(stream.await?.into()).await
@@ -101,9 +115,16 @@ impl Pass {
 
     fn tls_parts(&self) -> io::Result<TlsParts> {
         let provider = provider::default_provider();
-        let verifier = LaterVerifier { algorithms: provider.signature_verification_algorithms };
+        let verifier = LaterVerifier {
+            algorithms: provider.signature_verification_algorithms,
+        };
         let key = PrivateKeyDer::try_from(self.key.clone()).map_err(io::Error::other)?;
-        Ok((provider.into(), verifier.into(), vec![self.certificate.clone().into()], key))
+        Ok((
+            provider.into(),
+            verifier.into(),
+            vec![self.certificate.clone().into()],
+            key,
+        ))
     }
 
     async fn exchange_notes(
@@ -113,12 +134,16 @@ impl Pass {
         let own = agent_message::encode(&(&self.note, &self.signature));
         frame::write_frame(&mut stream, &own).await?;
         let (note, signature): (Note, Bytes) = read(&mut stream, SHORT_BYTES_MAX).await?;
-        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let certificate = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(<[_]>::first);
         match certificate.is_some_and(|it| self.admits(it, &note, &signature, wall_ms())) {
             true => Ok(stream),
-            false => {
-                Err(io::Error::other("the other agent has no valid signed note from the servers"))
-            }
+            false => Err(io::Error::other(
+                "the other agent has no valid signed note from the servers",
+            )),
         }
     }
 
@@ -131,8 +156,12 @@ impl Pass {
     }
 }
 
-type TlsParts =
-    (Arc<CryptoProvider>, Arc<LaterVerifier>, Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+type TlsParts = (
+    Arc<CryptoProvider>,
+    Arc<LaterVerifier>,
+    Vec<CertificateDer<'static>>,
+    PrivateKeyDer<'static>,
+);
 
 /// Reads one message.
 pub(super) async fn read<T: DeserializeOwned>(
@@ -140,13 +169,18 @@ pub(super) async fn read<T: DeserializeOwned>(
     bytes_max: usize,
 ) -> io::Result<T> {
     let length = stream.read_u32_le().await?;
-    let length = usize::try_from(length).ok().filter(|length| *length <= bytes_max);
+    let length = usize::try_from(length)
+        .ok()
+        .filter(|length| *length <= bytes_max);
     let length = length.ok_or_else(|| io::Error::other("the message is too long"))?;
     agent_message::decode(&frame::read_content(stream, length).await?).map_err(io::Error::other)
 }
 
 fn hash(certificate: &[u8]) -> [u8; 32] {
-    digest(&SHA256, certificate).as_ref().try_into().unwrap_or_default()
+    digest(&SHA256, certificate)
+        .as_ref()
+        .try_into()
+        .unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -161,17 +195,48 @@ mod tests {
     fn only_a_current_note_of_the_servers_for_that_certificate_admits_an_agent() {
         let root = || built_in::new_root(uuid::Uuid::nil(), Duration::from_secs(60)).unwrap();
         let (ours, foreign) = (root(), root());
-        let note = Note { certificate: hash(b"theirs"), until_ms: 100, is_checked: true };
+        let note = Note {
+            certificate: hash(b"theirs"),
+            until_ms: 100,
+            is_checked: true,
+        };
         let (certificate, key, signature) = Default::default();
         let servers = ServerKeys::of([&ours].into_iter());
-        let pass = Pass { certificate, key, note: note.clone(), signature, servers };
+        let pass = Pass {
+            certificate,
+            key,
+            note: note.clone(),
+            signature,
+            servers,
+        };
         let signed = signatures::sign(&ours, &note).unwrap();
         assert!(pass.admits(b"theirs", &note, &signed, 99));
         assert!(!pass.admits(b"theirs", &note, &signed, 100), "expired");
         assert!(!pass.admits(b"a thief's", &note, &signed, 99));
-        assert!(!pass.admits(b"theirs", &Note { until_ms: 101, ..note.clone() }, &signed, 99));
-        assert!(!pass.admits(b"theirs", &note, &signatures::sign(&foreign, &note).unwrap(), 99));
-        let open = Note { is_checked: false, ..note };
-        assert!(!pass.admits(b"theirs", &open, &signatures::sign(&ours, &open).unwrap(), 99));
+        assert!(!pass.admits(
+            b"theirs",
+            &Note {
+                until_ms: 101,
+                ..note.clone()
+            },
+            &signed,
+            99
+        ));
+        assert!(!pass.admits(
+            b"theirs",
+            &note,
+            &signatures::sign(&foreign, &note).unwrap(),
+            99
+        ));
+        let open = Note {
+            is_checked: false,
+            ..note
+        };
+        assert!(!pass.admits(
+            b"theirs",
+            &open,
+            &signatures::sign(&ours, &open).unwrap(),
+            99
+        ));
     }
 }

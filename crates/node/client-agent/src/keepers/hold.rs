@@ -51,8 +51,15 @@ impl Keeper {
         loop {
             let own = tokens.borrow().clone();
             let caller = own.agent.or(&own.default);
-            let wait = Some(Wait { index, max: NAMES_WAIT });
-            let read = Read { wait, source: Source::Agent, ..Read::stale(&caller) };
+            let wait = Some(Wait {
+                index,
+                max: NAMES_WAIT,
+            });
+            let read = Read {
+                wait,
+                source: Source::Agent,
+                ..Read::stale(&caller)
+            };
             let names = agent.read(query::services(), read).await;
             // Without a server it could not get another share, so it keeps its own.
             let may_hold = self.keepers.pass.load().is_some() && agent.contact().known_leader;
@@ -62,12 +69,15 @@ impl Keeper {
                 let is_own = |name: &&ServiceName| {
                     holders(name, living.keys().map(String::as_str)).contains(&self.name())
                 };
-                let share =
-                    names.keys().filter(is_own).map(|name| FeedTopic::Service(name.folded()));
+                let share = names
+                    .keys()
+                    .filter(is_own)
+                    .map(|name| FeedTopic::Service(name.folded()));
                 let before = std::mem::replace(&mut held, share.collect());
                 self.store.step(|state, moment| {
                     let (views, now) = (&mut state.copies.views, moment.now);
-                    held.iter().for_each(|topic| views.want(now, topic.clone(), &caller));
+                    held.iter()
+                        .for_each(|topic| views.want(now, topic.clone(), &caller));
                     for topic in before.iter().filter(|topic| !held.contains(*topic)) {
                         views.revoke(Some(topic), &caller);
                     }
@@ -82,15 +92,24 @@ impl Keeper {
         let (living, own_name) = (self.keepers.living.load_full(), self.name());
         let views = &self.store.lock().copies.views;
         let is_held = |topic: &&FeedTopic| {
-            let FeedTopic::Service(name) = topic else { return false };
-            views.hand_out(name, own_name, living.keys().map(String::as_str)).is_some()
+            let FeedTopic::Service(name) = topic else {
+                return false;
+            };
+            views
+                .hand_out(name, own_name, living.keys().map(String::as_str))
+                .is_some()
         };
-        views.topics().filter(is_held).collect::<SortedSet<_>>().len()
+        views
+            .topics()
+            .filter(is_held)
+            .collect::<SortedSet<_>>()
+            .len()
     }
 
     pub async fn serve(&self, listener: std::net::TcpListener) {
-        let listener =
-            listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener));
+        let listener = listener
+            .set_nonblocking(true)
+            .and_then(|()| TcpListener::from_std(listener));
         let listener = match listener {
             Ok(listener) => listener,
             Err(error) => return tracing::error!(%error, "this keeper cannot listen: restart it"),
@@ -128,9 +147,17 @@ impl Keeper {
         let service: ServiceName = credentials::read(&mut stream, SHORT_BYTES_MAX).await?;
         let living = self.keepers.living.load_full();
         let names = living.keys().map(String::as_str);
-        let sealed = self.store.lock().copies.views.hand_out(&service, self.name(), names).cloned();
+        let sealed = self
+            .store
+            .lock()
+            .copies
+            .views
+            .hand_out(&service, self.name(), names)
+            .cloned();
         let bytes = agent_message::encode(&sealed);
-        stream.write_u32_le(u32::try_from(bytes.len()).map_err(io::Error::other)?).await?;
+        stream
+            .write_u32_le(u32::try_from(bytes.len()).map_err(io::Error::other)?)
+            .await?;
         stream.write_all(&bytes).await?;
         stream.shutdown().await
     }

@@ -56,7 +56,12 @@ pub(super) async fn run(
     keepers: &Arc<Keepers>,
     config: KeeperConfig,
 ) {
-    let KeeperConfig { members, tokens, data_dir, listener } = config;
+    let KeeperConfig {
+        members,
+        tokens,
+        data_dir,
+        listener,
+    } = config;
     if let Some(data_dir) = &data_dir
         && let Some(pass) = Pass::load(data_dir)
     {
@@ -68,26 +73,43 @@ pub(super) async fn run(
     let has_keepers = watch::Sender::new(listener.is_some());
     let keep = async {
         if let Some(listener) = listener {
-            let keeper = Keeper { store: store.clone(), keepers: keepers.clone() };
+            let keeper = Keeper {
+                store: store.clone(),
+                keepers: keepers.clone(),
+            };
             tokio::join!(keeper.hold(agent, &tokens), keeper.serve(listener));
         }
     };
-    let renew =
-        renew(agent, store, keepers, has_keepers.subscribe(), tokens.clone(), data_dir.clone());
+    let renew = renew(
+        agent,
+        store,
+        keepers,
+        has_keepers.subscribe(),
+        tokens.clone(),
+        data_dir.clone(),
+    );
     let follow = follow_pool(keepers, &store.link.dialer, members, &has_keepers, data_dir);
     tokio::join!(follow, renew, keep);
 }
 
 async fn follow_pool(
     keepers: &Keepers,
-    Dialer { own_cluster, greeting, .. }: &Dialer,
+    Dialer {
+        own_cluster,
+        greeting,
+        ..
+    }: &Dialer,
     mut members: watch::Receiver<Members>,
     has_keepers: &watch::Sender<bool>,
     data_dir: Option<PathBuf>,
 ) {
     let file = data_dir.map(|dir| dir.join(FILE));
-    let saved = file.as_ref().and_then(|file| cache_file::read(file, FILE_BYTES_MAX));
-    keepers.remembered.store(Arc::new(saved.unwrap_or_default()));
+    let saved = file
+        .as_ref()
+        .and_then(|file| cache_file::read(file, FILE_BYTES_MAX));
+    keepers
+        .remembered
+        .store(Arc::new(saved.unwrap_or_default()));
     loop {
         let cluster = own_cluster.borrow().id().map(|cluster| cluster.id);
         let living = agents::keepers(&members.borrow_and_update(), &greeting.datacenter, cluster);

@@ -30,8 +30,9 @@ pub(super) async fn renew(store: &Arc<CopyStore>, tokens: &AgentTokens, data_dir
         }
     }
     let all: SavedRules = by_hash.into_iter().collect();
-    if let Some(file) =
-        data_dir.filter(|_| store.resolver.settings.is_enabled).map(|dir| dir.join(FILE))
+    if let Some(file) = data_dir
+        .filter(|_| store.resolver.settings.is_enabled)
+        .map(|dir| dir.join(FILE))
     {
         let _ = spawn_blocking(move || cache_file::write(&file, &all)).await;
     }
@@ -49,6 +50,10 @@ pub(super) fn load(store: &CopyStore, tokens: &AgentTokens, data_dir: &Path) {
 }
 
 fn callers(tokens: &AgentTokens) -> [(Vec<u8>, Caller); 2] {
-    [tokens.dns.or(&tokens.default), tokens.default.clone()]
-        .map(|it| (digest(&SHA256, it.expose().as_bytes()).as_ref().to_vec(), it))
+    [tokens.dns.or(&tokens.default), tokens.default.clone()].map(|it| {
+        (
+            digest(&SHA256, it.expose().as_bytes()).as_ref().to_vec(),
+            it,
+        )
+    })
 }

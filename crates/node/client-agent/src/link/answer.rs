@@ -32,8 +32,13 @@ impl ReceivedAnswer {
 
     /// True if a write belongs to another datacenter.
     pub fn names_owner(&self) -> bool {
-        let ReceivedAnswer::Reply(reply) = self else { return false };
-        matches!(**reply, Reply::Written(Outcome::Refused(Refusal::NotOwner(_))))
+        let ReceivedAnswer::Reply(reply) = self else {
+            return false;
+        };
+        matches!(
+            **reply,
+            Reply::Written(Outcome::Refused(Refusal::NotOwner(_)))
+        )
     }
 
     /// The same, or the error of the request. If another server may have carried out the request
@@ -64,7 +69,11 @@ pub struct ReceivedRows {
 
 impl ReceivedRows {
     pub fn new(bytes: Bytes, contact: Contact) -> ReceivedRows {
-        ReceivedRows { bytes, contact, answer: OnceLock::new() }
+        ReceivedRows {
+            bytes,
+            contact,
+            answer: OnceLock::new(),
+        }
     }
 
     /// Fails if the server runs another version.
@@ -73,7 +82,9 @@ impl ReceivedRows {
             return self.answer();
         }
         let rows = self.clone();
-        spawn_blocking(move || rows.answer()).await.unwrap_or(Err(ClusterError::Stopping))
+        spawn_blocking(move || rows.answer())
+            .await
+            .unwrap_or(Err(ClusterError::Stopping))
     }
 
     fn answer(&self) -> ReadResult {
@@ -81,7 +92,10 @@ impl ReceivedRows {
             let answer = decode_answer(&self.bytes).ok()?;
             Some(Arc::new(SharedAnswer::of_server(answer, self.contact)))
         };
-        self.answer.get_or_init(decode).clone().ok_or(ClusterError::UnknownRequest)
+        self.answer
+            .get_or_init(decode)
+            .clone()
+            .ok_or(ClusterError::UnknownRequest)
     }
 }
 

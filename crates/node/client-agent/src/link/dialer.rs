@@ -82,15 +82,21 @@ pub struct Remote {
 impl Dialer {
     pub async fn open(&self, address: SocketAddr) -> io::Result<OpenConnection> {
         if let Some(remote) = &self.remote {
-            return Box::pin(self.open_remote(remote, address)).await.inspect_err(|why| {
-                *lock(&self.refusal) = Some(format!("cannot use the server {address}: {why}"));
-            });
+            return Box::pin(self.open_remote(remote, address))
+                .await
+                .inspect_err(|why| {
+                    *lock(&self.refusal) = Some(format!("cannot use the server {address}: {why}"));
+                });
         }
-        let mut open = self.access.dial(address, CLIENT_AGENTS).await.inspect_err(|why| {
-            if why.kind() == ErrorKind::PermissionDenied {
-                *lock(&self.refusal) = Some(format!("cannot use the server {address}: {why}"));
-            }
-        })?;
+        let mut open = self
+            .access
+            .dial(address, CLIENT_AGENTS)
+            .await
+            .inspect_err(|why| {
+                if why.kind() == ErrorKind::PermissionDenied {
+                    *lock(&self.refusal) = Some(format!("cannot use the server {address}: {why}"));
+                }
+            })?;
         if let Some(why) = greet(&mut open.stream, &self.greeting, None).await? {
             tracing::error!(%address, "the server refuses this agent: {why}");
             *lock(&self.refusal) = Some(format!("the server {address} refuses this agent: {why}"));
@@ -119,7 +125,10 @@ impl Dialer {
         let datacenter = &self.greeting.datacenter;
         let (mut open, hop) = match &remote.through {
             Some(home) => (self.dial_current_server(&**home).await, Hop::To(address)),
-            None => (self.access.dial_in(datacenter, address).await?, Hop::FromServer),
+            None => (
+                self.access.dial_in(datacenter, address).await?,
+                Hop::FromServer,
+            ),
         };
         let refusal = greet(&mut open.stream, &self.greeting, Some(hop)).await?;
         refusal.map_or(Ok(open), |why| Err(io::Error::other(why)))
@@ -144,9 +153,14 @@ impl Dialer {
         request: &CertificateRequest,
     ) -> Result<String, NoCertificate> {
         let mut cluster = self.own_cluster.clone();
-        let known = cluster.wait_for(|cluster| !cluster.servers.is_empty()).await;
+        let known = cluster
+            .wait_for(|cluster| !cluster.servers.is_empty())
+            .await;
         let mut servers = Vec::from_iter(
-            known.map_err(|why| NoCertificate::Other(why.to_string()))?.servers.clone(),
+            known
+                .map_err(|why| NoCertificate::Other(why.to_string()))?
+                .servers
+                .clone(),
         );
         servers.order_by_cached_key(|_| tribune_base::entropy::random_u64());
         let (mut refusal, mut failure) = (None, NoCertificate::Other(String::new()));
@@ -181,7 +195,12 @@ impl Dialer {
 async fn cluster_of(stream: &mut Stream) -> io::Result<Option<Uuid>> {
     let system = query::system();
     let query = encode_query(&system.query, &Caller::Anonymous);
-    let read = AgentRead { query, consistency: Consistency::Stale, after: 0, seen_at: 0 };
+    let read = AgentRead {
+        query,
+        consistency: Consistency::Stale,
+        after: 0,
+        seen_at: 0,
+    };
     let (head, rows) = ask_once(stream, &AgentWork::Read(read), CONNECT_TIME_MAX).await?;
     if head.content != Content::Rows {
         return Ok(None);

@@ -62,7 +62,11 @@ pub struct ServerLink {
 impl ServerLink {
     pub fn new(dialer: Dialer, server_wait: Duration, metrics: &Registry) -> ServerLink {
         let requests = ServerRequests::new(server_wait, random_bytes());
-        let requests = if dialer.remote.is_some() { requests.to_remote() } else { requests };
+        let requests = if dialer.remote.is_some() {
+            requests.to_remote()
+        } else {
+            requests
+        };
         ServerLink {
             clock: Clock::start(),
             dialer,
@@ -133,8 +137,11 @@ impl ServerLink {
                     let (outgoing, frames) = mpsc::unbounded_channel();
                     let connection = self.clone().connect(id, address, frames);
                     let task = AbortOnDropHandle::new(self.runtime.spawn(boxed(connection)));
-                    let connection =
-                        Connection { outgoing, parts: HashMap::default(), _task: task };
+                    let connection = Connection {
+                        outgoing,
+                        parts: HashMap::default(),
+                        _task: task,
+                    };
                     state.connections.insert(id, connection);
                 }
                 ServerEffect::Close(id) => drop(state.connections.remove(&id)),
@@ -188,7 +195,10 @@ impl ServerLink {
         work: &AgentWork,
     ) -> (mpsc::Receiver<ReceivedAnswer>, ActiveRequest<'a>) {
         let (sender, answers) = mpsc::channel(STREAM_ANSWERS_MAX);
-        let (work, caller) = (agent_message::encode(work).into(), Recipient::Stream(sender));
+        let (work, caller) = (
+            agent_message::encode(work).into(),
+            Recipient::Stream(sender),
+        );
         let ticket = self.step(|it, now| it.requests.begin(now, RequestKind::Stream, work, caller));
         (answers, ActiveRequest { link: self, ticket })
     }
@@ -208,24 +218,45 @@ impl ServerLink {
     /// The contact with the leader, as the last server has said it.
     pub fn contact(&self) -> Contact {
         let state = self.state();
-        let LastContact { at, leader, last_contact_ms, .. } = state.contact;
+        let LastContact {
+            at,
+            leader,
+            last_contact_ms,
+            ..
+        } = state.contact;
         if state.requests.is_connected() {
-            return Contact { known_leader: leader != 0, last_contact_ms };
+            return Contact {
+                known_leader: leader != 0,
+                last_contact_ms,
+            };
         }
         let silence = self.clock.now().saturating_sub(at.unwrap_or_default());
-        Contact { known_leader: false, last_contact_ms: last_contact_ms + whole_ms(silence) }
+        Contact {
+            known_leader: false,
+            last_contact_ms: last_contact_ms + whole_ms(silence),
+        }
     }
 
     pub fn admit(&self, priority: Priority, bytes: usize) -> Result<(), ClusterError> {
         let waiting = self.state().requests.bytes();
         let has_room = priority.has_room(waiting + bytes, REQUESTS_BYTES_MAX);
-        if has_room { Ok(()) } else { Err(ClusterError::Overloaded) }
+        if has_room {
+            Ok(())
+        } else {
+            Err(ClusterError::Overloaded)
+        }
     }
 
     /// Counts a request against the limit of the configuration, unless it has none.
     pub fn check_rate(&self, has_limit: bool) -> Result<(), ClusterError> {
         let now = self.clock.now();
-        if !has_limit || self.state().rate.as_mut().is_none_or(|limit| limit.allows(now)) {
+        if !has_limit
+            || self
+                .state()
+                .rate
+                .as_mut()
+                .is_none_or(|limit| limit.allows(now))
+        {
             return Ok(());
         }
         self.metrics.rpc_exceeded.incr();
@@ -241,7 +272,10 @@ impl ServerLink {
         Moment {
             now: self.clock.now(),
             wall_ms: wall_ms(),
-            heard: Confirmation { at: contact.at.unwrap_or_default(), age },
+            heard: Confirmation {
+                at: contact.at.unwrap_or_default(),
+                age,
+            },
             shown_at: contact.shown_at,
             is_connected,
             knows_server: is_connected || !self.dialer.own_cluster.borrow().servers.is_empty(),
@@ -259,7 +293,12 @@ impl ServerLink {
                 let rules = self.request_rules(caller, Consistency::Stale).await;
                 let has_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
                 // The agent may have moved to an upgraded server meanwhile.
-                request(if has_tokens { caller.clone() } else { Caller::Anonymous }).await
+                request(if has_tokens {
+                    caller.clone()
+                } else {
+                    Caller::Anonymous
+                })
+                .await
             }
             result => result,
         }
@@ -312,8 +351,16 @@ impl ServerLink {
     ) -> ReadResult {
         let (query, seen_at) = (encode_query(query, caller), self.state().contact.seen_at);
         self.admit(Priority::Write, query.len())?;
-        let read = AgentRead { query, consistency, after: 0, seen_at };
-        self.request_rows(RequestKind::Stale, Source::Agent, read).await?.decode().await
+        let read = AgentRead {
+            query,
+            consistency,
+            after: 0,
+            seen_at,
+        };
+        self.request_rows(RequestKind::Stale, Source::Agent, read)
+            .await?
+            .decode()
+            .await
     }
 
     pub async fn request_rows(
@@ -322,11 +369,13 @@ impl ServerLink {
         source: Source,
         read: AgentRead,
     ) -> Result<Arc<ReceivedRows>, ClusterError> {
-        let request =
-            async |work| match self.request(kind, agent_message::encode(&work).into()).await? {
-                ReceivedAnswer::Rows(rows) => Ok(rows),
-                _ => Err(ClusterError::UnknownRequest),
-            };
+        let request = async |work| match self
+            .request(kind, agent_message::encode(&work).into())
+            .await?
+        {
+            ReceivedAnswer::Rows(rows) => Ok(rows),
+            _ => Err(ClusterError::UnknownRequest),
+        };
         if source == Source::Agent {
             match request(AgentWork::OwnRead(read.clone())).await {
                 // The server has an earlier version.
@@ -346,7 +395,9 @@ impl ServerLink {
     ) {
         let opened = timeout(CONNECT_TIME_MAX, self.dialer.open(address)).await;
         let error = match opened.map_err(io::Error::from).flatten() {
-            Ok(OpenConnection { stream, session, .. }) => {
+            Ok(OpenConnection {
+                stream, session, ..
+            }) => {
                 self.connected(id, address, stream.certificates().is_some());
                 let (reader, writer) = tokio::io::split(stream);
                 let ended = tokio::select! {
@@ -354,7 +405,9 @@ impl ServerLink {
                     sent = send(outgoing, writer) => sent,
                     error = session.forbidden() => Err(error),
                 };
-                ended.err().unwrap_or_else(|| io::Error::other("the server closed it"))
+                ended
+                    .err()
+                    .unwrap_or_else(|| io::Error::other("the server closed it"))
             }
             Err(error) => error,
         };
@@ -382,7 +435,10 @@ impl ServerLink {
 
     /// The datacenter of the servers, if it is another one.
     fn remote_name(&self) -> Option<&str> {
-        self.dialer.remote.as_ref().map(|_| self.dialer.greeting.datacenter.as_str())
+        self.dialer
+            .remote
+            .as_ref()
+            .map(|_| self.dialer.greeting.datacenter.as_str())
     }
 
     /// A connection is open.
@@ -391,7 +447,8 @@ impl ServerLink {
         tracing::info!(%address, datacenter, tls, "connected to a server");
         *lock(&self.dialer.refusal) = None;
         let was_lost = std::mem::take(&mut self.state().is_loss_reported);
-        self.state().send_work(id, u64::MAX, &AgentWork::KnowsTokens);
+        self.state()
+            .send_work(id, u64::MAX, &AgentWork::KnowsTokens);
         self.step(|it, now| it.requests.connected(now, id));
         self.has_found_server.send_replace(true);
         if was_lost {

@@ -22,7 +22,10 @@ struct HugeAnswers {
 
 impl HugeAnswers {
     fn new(bytes_max: usize) -> Arc<HugeAnswers> {
-        Arc::new(HugeAnswers { bytes_max, used_bytes: AtomicUsize::new(0) })
+        Arc::new(HugeAnswers {
+            bytes_max,
+            used_bytes: AtomicUsize::new(0),
+        })
     }
 }
 
@@ -34,7 +37,10 @@ pub struct Parts {
 
 impl Default for Parts {
     fn default() -> Parts {
-        Parts { bytes: Vec::new(), all: OF_PROCESS.clone() }
+        Parts {
+            bytes: Vec::new(),
+            all: OF_PROCESS.clone(),
+        }
     }
 }
 
@@ -42,7 +48,9 @@ impl Parts {
     pub fn add(&mut self, part: &[u8]) {
         let before = self.counted_bytes();
         self.bytes.extend_from_slice(part);
-        self.all.used_bytes.fetch_add(self.counted_bytes() - before, Relaxed);
+        self.all
+            .used_bytes
+            .fetch_add(self.counted_bytes() - before, Relaxed);
     }
 
     /// False if other huge answers have left too little memory for this one.
@@ -82,16 +90,25 @@ mod tests {
     fn a_huge_answer_has_no_room_while_others_hold_the_memory() {
         let all = HugeAnswers::new(100);
         let received = |bytes| {
-            let mut parts = Parts { bytes: Vec::new(), all: all.clone() };
+            let mut parts = Parts {
+                bytes: Vec::new(),
+                all: all.clone(),
+            };
             parts.add(&vec![0; FREE_BYTES + bytes]);
             parts
         };
         let alone = received(200);
         assert!(alone.has_room());
         let whole = alone.complete(&[0]);
-        assert_eq!([0, 1].map(|bytes| received(bytes).has_room()), [true, false]);
+        assert_eq!(
+            [0, 1].map(|bytes| received(bytes).has_room()),
+            [true, false]
+        );
         drop(whole);
         let _other = received(60);
-        assert_eq!([40, 41].map(|bytes| received(bytes).has_room()), [true, false]);
+        assert_eq!(
+            [40, 41].map(|bytes| received(bytes).has_room()),
+            [true, false]
+        );
     }
 }

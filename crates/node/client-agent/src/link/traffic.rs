@@ -77,7 +77,10 @@ impl Traffic {
         let bytes = self.complete(id, head.number, bytes);
         let received = if head.content == Content::Rows {
             let known_leader = head.leader != 0;
-            let contact = Contact { known_leader, last_contact_ms: head.last_contact_ms };
+            let contact = Contact {
+                known_leader,
+                last_contact_ms: head.last_contact_ms,
+            };
             ReceivedAnswer::Rows(Arc::new(ReceivedRows::new(bytes, contact)))
         } else {
             let reply = agent_message::decode(&bytes);
@@ -92,7 +95,8 @@ impl Traffic {
                 }
                 Reply::Status(status) => {
                     (self.status, self.status_leader) = (*status, head.leader);
-                    self.requests.answered_status(now, head.number, head.leader != 0);
+                    self.requests
+                        .answered_status(now, head.number, head.leader != 0);
                     return Ok(Receipt::Status);
                 }
                 reply => ReceivedAnswer::Reply(Arc::new(reply)),
@@ -113,7 +117,9 @@ impl Traffic {
         if is_stream {
             self.send_work(id, head.number, &AgentWork::Cancel);
         }
-        let Some(answered) = answered else { return Ok(Receipt::Handled) };
+        let Some(answered) = answered else {
+            return Ok(Receipt::Handled);
+        };
         let result = received.into_result(answered.is_uncertain);
         Ok(Receipt::Answer(answered.callers, result))
     }
@@ -162,11 +168,24 @@ impl Traffic {
         if is_read && !own.has_room() {
             parts.remove(&number);
             self.send_work(id, number, &AgentWork::Cancel);
-            let callers = self.requests.answered(id, number).map(|request| request.callers);
-            return Ok(Receipt::Answer(callers.unwrap_or_default(), Err(ClusterError::Overloaded)));
+            let callers = self
+                .requests
+                .answered(id, number)
+                .map(|request| request.callers);
+            return Ok(Receipt::Answer(
+                callers.unwrap_or_default(),
+                Err(ClusterError::Overloaded),
+            ));
         }
-        if parts.values().map(|parts| parts.as_ref().len()).sum::<usize>() > PARTS_BYTES_MAX {
-            return Err(io::Error::other("the server sends too many long answers at a time"));
+        if parts
+            .values()
+            .map(|parts| parts.as_ref().len())
+            .sum::<usize>()
+            > PARTS_BYTES_MAX
+        {
+            return Err(io::Error::other(
+                "the server sends too many long answers at a time",
+            ));
         }
         Ok(Receipt::Handled)
     }
@@ -192,9 +211,19 @@ impl Traffic {
     }
 
     pub fn send(&self, id: ConnectionId, request: SentRequest) {
-        let SentRequest { number, answered, remaining, body } = request;
+        let SentRequest {
+            number,
+            answered,
+            remaining,
+            body,
+        } = request;
         let remaining_ms = whole_ms(remaining);
-        let request = AgentRequest { number, answered, remaining_ms, work: body };
+        let request = AgentRequest {
+            number,
+            answered,
+            remaining_ms,
+            work: body,
+        };
         let content = agent_message::encode(&request);
         let mut framed = Vec::with_capacity(frame::HEAD_BYTES + content.len());
         // Longer requests are refused before.
@@ -208,7 +237,15 @@ impl Traffic {
     pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
         let (answered, remaining) = (0, Duration::ZERO);
         let body = agent_message::encode(work).into();
-        self.send(id, SentRequest { number, answered, remaining, body });
+        self.send(
+            id,
+            SentRequest {
+                number,
+                answered,
+                remaining,
+                body,
+            },
+        );
     }
 }
 
@@ -271,10 +308,14 @@ mod tests {
     /// Opens the connection that is due, and answers its questions with the leader 1.
     fn connect(traffic: &mut Traffic, now: Duration) -> ConnectionId {
         traffic.requests.tick(now);
-        let dialled = traffic.requests.take_effects().into_iter().find_map(|effect| match effect {
-            ServerEffect::Connect(id, _) => Some(id),
-            _ => None,
-        });
+        let dialled = traffic
+            .requests
+            .take_effects()
+            .into_iter()
+            .find_map(|effect| match effect {
+                ServerEffect::Connect(id, _) => Some(id),
+                _ => None,
+            });
         let id = dialled.expect("a server to dial");
         traffic.requests.connected(now, id);
         // The first answer names a new leader, so the agent may ask once more.
@@ -290,15 +331,27 @@ mod tests {
     }
 
     fn receive(traffic: &mut Traffic, now: Duration, id: ConnectionId, number: u64, leader: u64) {
-        let head =
-            AnswerHead { number, content: Content::Reply, at: 1, leader, last_contact_ms: 0 };
-        let status = Status { leader: Some(leader.to_string()), ..Status::default() };
+        let head = AnswerHead {
+            number,
+            content: Content::Reply,
+            at: 1,
+            leader,
+            last_contact_ms: 0,
+        };
+        let status = Status {
+            leader: Some(leader.to_string()),
+            ..Status::default()
+        };
         let reply = agent_message::encode(&Reply::Status(Box::new(status)));
-        traffic.receive(now, id, [agent_message::encode(&head), reply].concat()).unwrap();
+        traffic
+            .receive(now, id, [agent_message::encode(&head), reply].concat())
+            .unwrap();
     }
 
     fn use_server(traffic: &mut Traffic, now: Duration, address: &str) -> ConnectionId {
-        traffic.requests.set_servers(now, [address.parse().unwrap()].into(), &BTreeSet::new());
+        traffic
+            .requests
+            .set_servers(now, [address.parse().unwrap()].into(), &BTreeSet::new());
         connect(traffic, now)
     }
 
@@ -318,7 +371,10 @@ mod tests {
             assert_eq!(traffic.requests.next_deadline(), due);
         }
         receive(&mut traffic, now, id, UNSOLICITED, 2);
-        assert!(traffic.requests.next_deadline() > due, "a routine report saves a question");
+        assert!(
+            traffic.requests.next_deadline() > due,
+            "a routine report saves a question"
+        );
     }
 
     #[test]
@@ -327,6 +383,9 @@ mod tests {
         let left = use_server(&mut traffic, Duration::ZERO, "10.0.0.1:8300");
         use_server(&mut traffic, Duration::from_secs(1), "10.0.0.2:8300");
         receive(&mut traffic, Duration::from_secs(1), left, UNSOLICITED, 0);
-        assert_eq!((traffic.status.leader.as_deref(), traffic.contact.leader), (Some("1"), 1));
+        assert_eq!(
+            (traffic.status.leader.as_deref(), traffic.contact.leader),
+            (Some("1"), 1)
+        );
     }
 }

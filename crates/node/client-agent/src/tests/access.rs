@@ -29,7 +29,10 @@ const VALID: &str = "none claims-server anonymous read write agent";
 const READERS: &str = "read write";
 
 fn register() -> CatalogCommand {
-    let node = NodeRow { node: "own".into(), ..NodeRow::default() };
+    let node = NodeRow {
+        node: "own".into(),
+        ..NodeRow::default()
+    };
     CatalogCommand::Register(Box::new(Register {
         node,
         skip_node_update: false,
@@ -52,23 +55,41 @@ fn token(secret: &str, grant: Grant, expires_ms: Option<u64>) -> Command {
         expires_ms,
         ..Default::default()
     };
-    Command::Acl(AclCommand::BuiltIn(Box::new(AclRow::new(secret, Details::Token(details)))))
+    Command::Acl(AclCommand::BuiltIn(Box::new(AclRow::new(
+        secret,
+        Details::Token(details),
+    ))))
 }
 
 fn policy(id: &str) -> Grant {
-    Grant::Link { kind: AclKind::Policy, id: id.into(), name: String::new() }
+    Grant::Link {
+        kind: AclKind::Policy,
+        id: id.into(),
+        name: String::new(),
+    }
 }
 
 /// Each with the kinds of token that pass.
 fn writes(id: SessionId) -> Vec<(Work, &'static str)> {
-    let other =
-        CatalogCommand::Deregister(Deregister { node: "other".into(), ..Deregister::default() });
+    let other = CatalogCommand::Deregister(Deregister {
+        node: "other".into(),
+        ..Deregister::default()
+    });
     let delete = TxnOp::Kv(KvOp::Write(KvCommand::Delete("a".into())));
     let (accessor, secret) = Default::default();
-    let autopilot = AutopilotSet { settings: Default::default(), cas: Some(Index(9)) };
-    let gates =
-        FeatureGatesSet { gates: [].into(), source: GateSource::Operator, cas: Some(Index(9)) };
-    let row = Box::new(AclRow::new("no id", Details::Token(TokenDetails::default())));
+    let autopilot = AutopilotSet {
+        settings: Default::default(),
+        cas: Some(Index(9)),
+    };
+    let gates = FeatureGatesSet {
+        gates: [].into(),
+        source: GateSource::Operator,
+        cas: Some(Index(9)),
+    };
+    let row = Box::new(AclRow::new(
+        "no id",
+        Details::Token(TokenDetails::default()),
+    ));
     let scope = RestoreScope::Keys("a".into());
     let all = [
         (put("a", "1"), "write"),
@@ -76,34 +97,67 @@ fn writes(id: SessionId) -> Vec<(Work, &'static str)> {
         (Command::Session(SessionCommand::Destroy(id)), "write"),
         (Command::Catalog(register()), "write agent"),
         (Command::Catalog(other.clone()), "write"),
-        (Command::Catalog(CatalogCommand::Batch(vec![register(), other])), "write"),
+        (
+            Command::Catalog(CatalogCommand::Batch(vec![register(), other])),
+            "write",
+        ),
         (Command::Txn(TxnCommand { ops: vec![delete] }), "write"),
         (
-            Command::System(SystemCommand::Leave { raft_id: 7, reason: LeaveReason::Removed }),
+            Command::System(SystemCommand::Leave {
+                raft_id: 7,
+                reason: LeaveReason::Removed,
+            }),
             "write",
         ),
         (Command::System(SystemCommand::Barrier), ""),
-        (Command::System(SystemCommand::Autopilot(Box::new(autopilot))), "write"),
-        (Command::System(SystemCommand::FeatureGates(Box::new(gates))), "write"),
-        (Command::System(SystemCommand::PutServer(Box::default())), ""),
+        (
+            Command::System(SystemCommand::Autopilot(Box::new(autopilot))),
+            "write",
+        ),
+        (
+            Command::System(SystemCommand::FeatureGates(Box::new(gates))),
+            "write",
+        ),
+        (
+            Command::System(SystemCommand::PutServer(Box::default())),
+            "",
+        ),
         (Command::System(SystemCommand::RemoveServer(7)), ""),
         (Command::Coordinate(Vec::new()), ""),
         (
-            Command::Backup(BackupCommand::Part { id: 1, offset: 9, bytes: Vec::new().into() }),
+            Command::Backup(BackupCommand::Part {
+                id: 1,
+                offset: 9,
+                bytes: Vec::new().into(),
+            }),
             "write",
         ),
-        (Command::Backup(BackupCommand::Finish { id: 1, bytes: 9, scope }), "write"),
+        (
+            Command::Backup(BackupCommand::Finish {
+                id: 1,
+                bytes: 9,
+                scope,
+            }),
+            "write",
+        ),
         (Command::Acl(AclCommand::Create(row.clone())), "write"),
         (Command::Acl(AclCommand::Update(row)), "write"),
         (Command::Acl(AclCommand::RemoveExpired), "write"),
         (Command::Backup(BackupCommand::Cancel { id: 1 }), "write"),
         (Command::Backup(BackupCommand::Schedule(None)), ""),
-        (Command::Acl(AclCommand::Delete(AclKind::Role, "a".into())), "write"),
-        (Command::Acl(AclCommand::Bootstrap { accessor, secret }), VALID),
+        (
+            Command::Acl(AclCommand::Delete(AclKind::Role, "a".into())),
+            "write",
+        ),
+        (
+            Command::Acl(AclCommand::Bootstrap { accessor, secret }),
+            VALID,
+        ),
         (Command::Acl(AclCommand::AllowBootstrap(Index(1))), ""),
         (token("mine", policy(templates::MANAGEMENT_ID), None), ""),
     ];
-    all.map(|(command, kinds)| (Work::Write(command), kinds)).into()
+    all.map(|(command, kinds)| (Work::Write(command), kinds))
+        .into()
 }
 
 fn others(id: SessionId) -> Vec<(Work, &'static str)> {
@@ -118,12 +172,18 @@ fn others(id: SessionId) -> Vec<(Work, &'static str)> {
         (Query::Txn(TxnQuery { ops: ops.clone() }), READERS),
         (Query::TxnBytes(TxnQuery { ops }), VALID),
         (Query::ConnectRoots, VALID),
-        (Query::Coordinate(CoordinateQuery::Node("own".into(), None)), "read write agent"),
+        (
+            Query::Coordinate(CoordinateQuery::Node("own".into(), None)),
+            "read write agent",
+        ),
         (Query::Autopilot, READERS),
         (Query::System, VALID),
         (Query::Summary, VALID),
         (Query::List(ListQuery::of(List::Services).into()), VALID),
-        (Query::List(ListQuery::of(List::Folder("".into())).into()), "write"),
+        (
+            Query::List(ListQuery::of(List::Folder("".into())).into()),
+            "write",
+        ),
         (Query::FeatureGates, READERS),
         (Query::BackupSchedule, READERS),
         (Query::Acl(AclQuery::List(AclKind::Token)), READERS),
@@ -131,13 +191,26 @@ fn others(id: SessionId) -> Vec<(Work, &'static str)> {
         (Query::Acl(AclQuery::OwnRules), VALID),
     ];
     let (segment, coordinate, missing_tokens, uses) = Default::default();
-    let report = UsageReport { node: "own".into(), since_ms: 0, missing_tokens, uses };
+    let report = UsageReport {
+        node: "own".into(),
+        since_ms: 0,
+        missing_tokens,
+        uses,
+    };
     let relay = |relay| Signal::Relay(Box::new(relay));
     let ask = |node: &str, work| {
         let (id, node) = (uuid::Uuid::nil(), node.into());
-        relay(Relay::Ask(RelayedRequest { id, node, instance: None, work }))
+        relay(Relay::Ask(RelayedRequest {
+            id,
+            node,
+            instance: None,
+            work,
+        }))
     };
-    let maintain = NodeWork::Maintain { enable: true, reason: String::new() };
+    let maintain = NodeWork::Maintain {
+        enable: true,
+        reason: String::new(),
+    };
     let signals = [
         (ask("other", maintain), "write"),
         (ask("other", NodeWork::LoadBalancers), READERS),
@@ -146,7 +219,14 @@ fn others(id: SessionId) -> Vec<(Work, &'static str)> {
         (Signal::Election, READERS),
         (Signal::SessionRenew(id), "write"),
         (
-            Signal::Coordinate(CoordinateRow { node: "own".into(), segment, coordinate }.into()),
+            Signal::Coordinate(
+                CoordinateRow {
+                    node: "own".into(),
+                    segment,
+                    coordinate,
+                }
+                .into(),
+            ),
             "write agent",
         ),
         (Signal::Members { is_stale: false }, READERS),
@@ -173,15 +253,31 @@ async fn the_server_decides_on_every_request_of_an_agent() {
     let listener = listener();
     let test = start("dc1", &[listener.local_addr().unwrap()]);
     let server = TestServer::start_with(
-        ServerConfig { acl: Resolver::new(settings).into(), ..config() },
+        ServerConfig {
+            acl: Resolver::new(settings).into(),
+            ..config()
+        },
         listener,
     );
     server.server.await_writable().await.unwrap();
-    let write = async |command| server.server.propose(command, Write::of_server()).await.unwrap();
+    let write = async |command| {
+        server
+            .server
+            .propose(command, Write::of_server())
+            .await
+            .unwrap()
+    };
     for command in [
         Command::Catalog(register()),
         token("read", policy(templates::READ_ONLY_ID), None),
-        token("agent", Grant::Node { name: "own".into(), datacenter: "dc1".into() }, None),
+        token(
+            "agent",
+            Grant::Node {
+                name: "own".into(),
+                datacenter: "dc1".into(),
+            },
+            None,
+        ),
         token("expired", policy(templates::MANAGEMENT_ID), Some(1)),
         token("deleted", policy(templates::MANAGEMENT_ID), None),
         Command::Acl(AclCommand::Delete(AclKind::Token, "deleted".into())),
@@ -189,19 +285,32 @@ async fn the_server_decides_on_every_request_of_an_agent() {
         write(command).await;
     }
     let (agent, mut cells) = (&test.agent, 0);
-    for kind in ["expired", "deleted", "recovery"].into_iter().chain(VALID.split(' ')) {
+    for kind in ["expired", "deleted", "recovery"]
+        .into_iter()
+        .chain(VALID.split(' '))
+    {
         let caller = match kind {
             "none" => Caller::Anonymous,
             "claims-server" => Caller::Server,
             secret => secret.into(),
         };
-        let Outcome::SessionCreated(id) = write(session()).await else { panic!("no session") };
+        let Outcome::SessionCreated(id) = write(session()).await else {
+            panic!("no session")
+        };
         for (work, kinds) in [others(id), writes(id)].concat() {
             let (read, caller) = (Read::of(&caller), caller.clone());
             let answer = match work.clone() {
                 Work::Write(command) => format!(
                     "{:?}",
-                    agent.propose(command, Write { caller, ..Write::default() }).await
+                    agent
+                        .propose(
+                            command,
+                            Write {
+                                caller,
+                                ..Write::default()
+                            }
+                        )
+                        .await
                 ),
                 Work::Read(query) => format!("{:?}", agent.ask(query, read).await),
                 Work::Signal(signal) => format!("{:?}", agent.signal(signal, caller).await),

@@ -54,7 +54,12 @@ fn config() -> ServerConfig {
         remembered_cluster: None,
         raft_multiplier: 1,
         acl: Default::default(),
-        own: Register { node, skip_node_update: false, service: None, checks: Vec::new() },
+        own: Register {
+            node,
+            skip_node_update: false,
+            service: None,
+            checks: Vec::new(),
+        },
         new_cluster: Default::default(),
         snapshot_entries: 100,
         metrics: tribune_metrics::Registry::new(),
@@ -78,7 +83,11 @@ impl TestServer {
 
     /// A server that waits for two others.
     fn start_without_leader(listener: TcpListener, leader_wait: Duration) -> TestServer {
-        let config = ServerConfig { bootstrap_expect: 3, leader_wait, ..config() };
+        let config = ServerConfig {
+            bootstrap_expect: 3,
+            leader_wait,
+            ..config()
+        };
         TestServer::start_with(config, listener)
     }
 
@@ -86,9 +95,16 @@ impl TestServer {
         config.rpc_address = listener.local_addr().expect("an address").to_string();
         config.rpc.listener = listener;
         let (server, mut control) = tribune_server::start(config, None).expect("starts");
-        let (agents, mut tasks) = (control.take_agents().expect("the first call"), JoinSet::new());
+        let (agents, mut tasks) = (
+            control.take_agents().expect("the first call"),
+            JoinSet::new(),
+        );
         tasks.spawn(agents.serve(server.clone(), CancellationToken::new()));
-        TestServer { server, control, tasks }
+        TestServer {
+            server,
+            control,
+            tasks,
+        }
     }
 
     async fn stop(self) {
@@ -124,7 +140,11 @@ fn start_with(datacenter: &str, servers: &[SocketAddr], server_wait: Duration) -
     let (agent, run) = ClientAgent::start(config, servers);
     let mut tasks = JoinSet::new();
     tasks.spawn(run);
-    TestAgent { agent, servers: sender, _tasks: tasks }
+    TestAgent {
+        agent,
+        servers: sender,
+        _tasks: tasks,
+    }
 }
 
 /// A cluster with these servers.
@@ -143,7 +163,15 @@ async fn read(
     key: &str,
     consistency: Consistency,
 ) -> Result<Option<String>, ClusterError> {
-    let answer = agent.ask(get(key), Read { consistency, ..Read::default() }).await?;
+    let answer = agent
+        .ask(
+            get(key),
+            Read {
+                consistency,
+                ..Read::default()
+            },
+        )
+        .await?;
     Ok(value(&answer.answer().body))
 }
 
@@ -156,27 +184,58 @@ async fn a_client_agent_reads_its_own_writes_and_shares_waiting_queries() {
     let agent = &test.agent;
     for n in 0..100 {
         let text = n.to_string();
-        assert_eq!(agent.propose(put("a", &text), Write::default()).await, Ok(Outcome::Flag(true)));
-        for consistency in [Consistency::Default, Consistency::Stale, Consistency::Consistent] {
+        assert_eq!(
+            agent.propose(put("a", &text), Write::default()).await,
+            Ok(Outcome::Flag(true))
+        );
+        for consistency in [
+            Consistency::Default,
+            Consistency::Stale,
+            Consistency::Consistent,
+        ] {
             assert_eq!(read(agent, "a", consistency).await, Ok(Some(text.clone())));
         }
     }
-    let index = agent.ask(get("a"), Read::default()).await.expect("answered").answer().index;
-    let wait = Some(Wait { index, max: Duration::from_secs(60) });
+    let index = agent
+        .ask(get("a"), Read::default())
+        .await
+        .expect("answered")
+        .answer()
+        .index;
+    let wait = Some(Wait {
+        index,
+        max: Duration::from_secs(60),
+    });
     let mut watches = JoinSet::new();
     for _ in 0..10 {
         let agent = agent.clone();
-        watches.spawn(async move { agent.ask(get("a"), Read { wait, ..Read::default() }).await });
+        watches.spawn(async move {
+            agent
+                .ask(
+                    get("a"),
+                    Read {
+                        wait,
+                        ..Read::default()
+                    },
+                )
+                .await
+        });
     }
     while agent.link.state().requests.bytes() == 0 || server.server.waiting() == 0 {
         tokio::task::yield_now().await;
     }
-    agent.propose(put("a", "new"), Write::default()).await.expect("written");
+    agent
+        .propose(put("a", "new"), Write::default())
+        .await
+        .expect("written");
     while let Some(woken) = watches.join_next().await {
         let answer = woken.expect("joined").expect("answered");
         assert_eq!(value(&answer.answer().body).as_deref(), Some("new"));
     }
-    assert!(server.server.waiting() <= 2, "only the view and its token wait");
+    assert!(
+        server.server.waiting() <= 2,
+        "only the view and its token wait"
+    );
     assert_eq!(agent.status().leader, Some(address.to_string()));
     server.stop().await;
 }
@@ -189,15 +248,30 @@ async fn what_an_agent_reads_for_its_own_services_has_no_limit() {
     let test = start("dc1", &[address]);
     test.agent.server_found().await;
     let ask = async |source| {
-        let read = Read { consistency: Consistency::Stale, source, ..Read::default() };
+        let read = Read {
+            consistency: Consistency::Stale,
+            source,
+            ..Read::default()
+        };
         test.agent.ask(get("a"), read).await.map(drop)
     };
-    let limits = ClusterLimits { mode: LimitMode::Enforcing, ..ClusterLimits::default() };
-    let of_servers = ClusterLimits { agent_requests_per_s: -1.0, ..limits.clone() };
-    let of_agents = ClusterLimits { reads_per_s: -1.0, writes_per_s: -1.0, ..limits };
-    for (limits, error) in
-        [(of_servers, ClusterError::Overloaded), (of_agents, ClusterError::RateLimited)]
-    {
+    let limits = ClusterLimits {
+        mode: LimitMode::Enforcing,
+        ..ClusterLimits::default()
+    };
+    let of_servers = ClusterLimits {
+        agent_requests_per_s: -1.0,
+        ..limits.clone()
+    };
+    let of_agents = ClusterLimits {
+        reads_per_s: -1.0,
+        writes_per_s: -1.0,
+        ..limits
+    };
+    for (limits, error) in [
+        (of_servers, ClusterError::Overloaded),
+        (of_agents, ClusterError::RateLimited),
+    ] {
         server.server.set_limits(&limits);
         test.agent.set_limits(&limits);
         // One request may always come at once.
@@ -217,7 +291,9 @@ async fn a_long_answer_arrives_in_parts() {
     let agent = &test.agent;
     let text = "x".repeat(500_000);
     for n in 0..10 {
-        let written = agent.propose(put(&format!("long/{n}"), &text), Write::default()).await;
+        let written = agent
+            .propose(put(&format!("long/{n}"), &text), Write::default())
+            .await;
         written.expect("written");
     }
     let list = Query::Kv(KvQuery::List("long/".into()));
@@ -238,13 +314,22 @@ async fn the_long_result_of_a_transaction_arrives() {
     let server = TestServer::start(listener).await;
     let test = start_with("dc1", &[address], LONG_WAIT);
     let agent = &test.agent;
-    agent.propose(put("long", &"x".repeat(500_000)), Write::default()).await.expect("written");
-    let Command::Kv(KvCommand::Set(set)) = put("a", "1") else { panic!("another command") };
+    agent
+        .propose(put("long", &"x".repeat(500_000)), Write::default())
+        .await
+        .expect("written");
+    let Command::Kv(KvCommand::Set(set)) = put("a", "1") else {
+        panic!("another command")
+    };
     let get_long = TxnOp::Kv(KvOp::Get("long".into()));
     let mut ops = vec![get_long; 10];
     ops.push(TxnOp::Kv(KvOp::Write(KvCommand::Set(set))));
-    let outcome = agent.propose(Command::Txn(TxnCommand { ops }), Write::default()).await;
-    let Ok(Outcome::Txn(outcome)) = outcome else { panic!("{outcome:?}") };
+    let outcome = agent
+        .propose(Command::Txn(TxnCommand { ops }), Write::default())
+        .await;
+    let Ok(Outcome::Txn(outcome)) = outcome else {
+        panic!("{outcome:?}")
+    };
     assert_eq!((outcome.results.len(), outcome.errors), (11, Vec::new()));
     server.stop().await;
 }
@@ -270,14 +355,26 @@ async fn an_unknown_request_keeps_its_token_at_a_server_that_has_tokens() {
 /// Connects as an agent, and begins a long request that never arrives.
 async fn begin_long_request(server: SocketAddr) -> TcpStream {
     let mut stream = TcpStream::connect(server).await.expect("a connection");
-    let greeting = Greeting { process: 1, node: "idle".into(), datacenter: "dc1".into() };
+    let greeting = Greeting {
+        process: 1,
+        node: "idle".into(),
+        datacenter: "dc1".into(),
+    };
     let mut bytes = vec![PROTOCOL, CLIENT_AGENTS];
     frame::put_frame(&mut bytes, &agent_message::encode(&greeting));
     stream.write_all(&bytes).await.expect("sent");
-    let length = frame::read_length(&mut stream).await.expect("an answer").expect("open");
-    frame::read_content(&mut stream, length).await.expect("a welcome");
+    let length = frame::read_length(&mut stream)
+        .await
+        .expect("an answer")
+        .expect("open");
+    frame::read_content(&mut stream, length)
+        .await
+        .expect("a welcome");
     let request_bytes: u32 = 2 << 20;
-    stream.write_all(&request_bytes.to_le_bytes()).await.expect("sent");
+    stream
+        .write_all(&request_bytes.to_le_bytes())
+        .await
+        .expect("sent");
     stream
 }
 
@@ -295,7 +392,10 @@ async fn an_agent_that_sends_nothing_keeps_no_other_waiting() {
     let test = start_with("dc1", &[address], LONG_WAIT);
     for n in 0..10 {
         let command = put(&n.to_string(), &"x".repeat(500_000));
-        assert_eq!(test.agent.propose(command, Write::default()).await, Ok(Outcome::Flag(true)));
+        assert_eq!(
+            test.agent.propose(command, Write::default()).await,
+            Ok(Outcome::Flag(true))
+        );
     }
     drop(idle);
     server.stop().await;
@@ -345,22 +445,46 @@ async fn without_a_server_only_stale_reads_of_known_data_are_answered() {
     let test = start("dc1", &[address]);
     test.agent.server_found().await;
     let agent = &test.agent;
-    agent.propose(put("a", "1"), Write::default()).await.expect("written");
-    assert_eq!(read(agent, "a", Consistency::Default).await, Ok(Some("1".to_owned())));
-    let wait = Some(Wait { index: Index(1 << 30), max: Duration::from_secs(60) });
+    agent
+        .propose(put("a", "1"), Write::default())
+        .await
+        .expect("written");
+    assert_eq!(
+        read(agent, "a", Consistency::Default).await,
+        Ok(Some("1".to_owned()))
+    );
+    let wait = Some(Wait {
+        index: Index(1 << 30),
+        max: Duration::from_secs(60),
+    });
     let waiting = agent.clone();
-    let waiting =
-        tokio::spawn(async move { waiting.ask(get("a"), Read { wait, ..Read::default() }).await });
+    let waiting = tokio::spawn(async move {
+        waiting
+            .ask(
+                get("a"),
+                Read {
+                    wait,
+                    ..Read::default()
+                },
+            )
+            .await
+    });
     server.stop().await;
 
-    let stale = Read { consistency: Consistency::Stale, ..Read::default() };
+    let stale = Read {
+        consistency: Consistency::Stale,
+        ..Read::default()
+    };
     let answer = agent.ask(get("a"), stale).await.expect("it is remembered");
     assert_eq!(value(&answer.answer().body).as_deref(), Some("1"));
     let contact = answer.contact().expect("of a server");
     assert!(!contact.known_leader && !agent.contact().known_leader);
     let began = Instant::now();
     for consistency in [Consistency::Default, Consistency::Stale] {
-        assert_eq!(read(agent, "unknown", consistency).await, Err(ClusterError::NoLeader));
+        assert_eq!(
+            read(agent, "unknown", consistency).await,
+            Err(ClusterError::NoLeader)
+        );
     }
     let written = agent.propose(put("a", "2"), Write::default()).await;
     assert_eq!(written, Err(ClusterError::NoLeader));
@@ -371,7 +495,10 @@ async fn without_a_server_only_stale_reads_of_known_data_are_answered() {
     let address = second.local_addr().expect("an address");
     let server = TestServer::start(second).await;
     test.servers.send_replace(cluster_of(&[address]));
-    agent.propose(put("a", "3"), Write::default()).await.expect("written");
+    agent
+        .propose(put("a", "3"), Write::default())
+        .await
+        .expect("written");
     while server.server.waiting() == 0 {
         tokio::task::yield_now().await;
     }
@@ -387,10 +514,21 @@ async fn without_a_server_only_stale_reads_of_known_data_are_answered() {
 async fn a_server_that_lost_its_data_gets_no_request() {
     let (listener, [lost, new]) = (listener(), [1, 2].map(Uuid::from_u128));
     let address = listener.local_addr().expect("an address");
-    let first =
-        Some((new, built_in::new_root(new, Duration::from_secs(60)).expect("a certificate")));
-    let new_cluster = tribune_server::NewCluster { first, ..Default::default() };
-    let server = TestServer::start_with(ServerConfig { new_cluster, ..config() }, listener);
+    let first = Some((
+        new,
+        built_in::new_root(new, Duration::from_secs(60)).expect("a certificate"),
+    ));
+    let new_cluster = tribune_server::NewCluster {
+        first,
+        ..Default::default()
+    };
+    let server = TestServer::start_with(
+        ServerConfig {
+            new_cluster,
+            ..config()
+        },
+        listener,
+    );
     server.server.await_writable().await.expect("a leader");
     let test = start_with("dc1", &[], Duration::from_secs(1));
     let use_cluster = |id: Uuid| {
@@ -416,7 +554,10 @@ async fn a_server_refuses_an_agent_of_another_datacenter() {
     let server = TestServer::start(listener).await;
     let test = start("dc2", &[address]);
     let agent = &test.agent;
-    assert_eq!(read(agent, "a", Consistency::Default).await, Err(ClusterError::NoLeader));
+    assert_eq!(
+        read(agent, "a", Consistency::Default).await,
+        Err(ClusterError::NoLeader)
+    );
     assert!(!agent.link.state().requests.is_connected());
     let why = agent.why_no_leader().await.expect("a cause");
     assert!(why.contains("its datacenter is \"dc2\""), "{why}");
@@ -430,18 +571,27 @@ async fn a_query_that_comes_again_is_answered_from_memory_and_kept_up_to_date() 
     let server = TestServer::start(listener).await;
     let test = start_with("dc1", &[address], LONG_WAIT);
     let agent = &test.agent;
-    agent.propose(put("a", "1"), Write::default()).await.expect("written");
+    agent
+        .propose(put("a", "1"), Write::default())
+        .await
+        .expect("written");
     let memory = agent.memory(&tribune_state::Caller::Anonymous);
     let known = |text: &str| {
         let answer = memory.answer(&get("a"));
         answer.and_then(|answer| value(&answer)).as_deref() == Some(text)
     };
     assert!(!known("1"), "nobody has read it yet");
-    read(agent, "a", Consistency::Stale).await.expect("answered");
+    read(agent, "a", Consistency::Stale)
+        .await
+        .expect("answered");
     while !known("1") {
         tokio::task::yield_now().await;
     }
-    server.server.propose(put("a", "2"), Write::default()).await.expect("written");
+    server
+        .server
+        .propose(put("a", "2"), Write::default())
+        .await
+        .expect("written");
     while !known("2") {
         tokio::task::yield_now().await;
     }
@@ -458,13 +608,25 @@ async fn a_write_that_two_servers_pass_on_is_applied_once() {
     let address = listener.local_addr().unwrap();
     let server = TestServer::start(listener).await;
     let [first, second] = [(); 2].map(|()| start_with("dc1", &[address], LONG_WAIT));
-    let origin = Some(Origin { process: 7, sequence: 1, answered: 0 });
-    for (link, text, origin) in
-        [(&first, "old", origin), (&first, "new", None), (&second, "old", origin)]
-    {
-        let outcome = link.agent.pass_on(put("a", text), Write::default(), origin).await;
+    let origin = Some(Origin {
+        process: 7,
+        sequence: 1,
+        answered: 0,
+    });
+    for (link, text, origin) in [
+        (&first, "old", origin),
+        (&first, "new", None),
+        (&second, "old", origin),
+    ] {
+        let outcome = link
+            .agent
+            .pass_on(put("a", text), Write::default(), origin)
+            .await;
         assert_eq!(outcome, Ok(Outcome::Flag(true)));
     }
-    assert_eq!(read(&first.agent, "a", Consistency::Default).await, Ok(Some("new".into())));
+    assert_eq!(
+        read(&first.agent, "a", Consistency::Default).await,
+        Ok(Some("new".into()))
+    );
     server.stop().await;
 }

@@ -45,15 +45,31 @@ impl DirectReaders {
     pub fn add<'a>(&'a self, position: &'a mut Position, send_now: SendNow) -> DirectReader<'a> {
         let ((waker, woken), mut all) = (oneshot::channel(), self.lock());
         let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
-        all.insert(number, SleepingReader { position: *position, send_now, waker: Some(waker) });
-        DirectReader { list: self, number, position, woken }
+        all.insert(
+            number,
+            SleepingReader {
+                position: *position,
+                send_now,
+                waker: Some(waker),
+            },
+        );
+        DirectReader {
+            list: self,
+            number,
+            position,
+            woken,
+        }
     }
 
     /// Sends a batch that was read from `from` to each reader that lacks it, or wakes the reader.
     pub async fn offer(&self, from: Position, batch: &Rows<Batch>) {
-        let Some(last) = self.lock().last_key_value().map(|(last, _)| *last) else { return };
+        let Some(last) = self.lock().last_key_value().map(|(last, _)| *last) else {
+            return;
+        };
         let is_short = batch.shared().is_short();
-        let bytes = is_short.then(|| batch.shared().encoded_for_agents(None).ok()).flatten();
+        let bytes = is_short
+            .then(|| batch.shared().encoded_for_agents(None).ok())
+            .flatten();
         let mut next = 0;
         while next <= last {
             let first = std::mem::replace(&mut next, u64::MAX);
@@ -66,7 +82,9 @@ impl DirectReaders {
     }
 
     pub fn wake_all(&self) {
-        self.lock().values_mut().for_each(|reader| reader.waker = None);
+        self.lock()
+            .values_mut()
+            .for_each(|reader| reader.waker = None);
     }
 }
 
@@ -108,13 +126,25 @@ mod tests {
     use crate::shared_answer::SharedAnswer;
 
     fn at(index: u64) -> Position {
-        Position { index: Index(index), ..Position::default() }
+        Position {
+            index: Index(index),
+            ..Position::default()
+        }
     }
 
     fn batch(end: u64) -> Rows<Batch> {
-        let body = Body::Feed(Box::new(Batch { end: at(end), ..Batch::default() }));
+        let body = Body::Feed(Box::new(Batch {
+            end: at(end),
+            ..Batch::default()
+        }));
         let (index, at) = (Index(end), LogIndex(end));
-        let answer = Answer { index, index_without_wait: index, at, body, is_filtered: false };
+        let answer = Answer {
+            index,
+            index_without_wait: index,
+            at,
+            body,
+            is_filtered: false,
+        };
         super::super::batch_of(SharedAnswer::of_server(answer, Contact::default()).into()).unwrap()
     }
 
@@ -141,7 +171,9 @@ mod tests {
         list.offer(at(1), &batch(2)).await;
         list.offer(at(2), &batch(3)).await;
         let ends = Vec::from_iter(readers.into_iter().map(|(mut reader, sends)| {
-            let is_woken = tokio::task::unconstrained(reader.woken()).now_or_never().is_some();
+            let is_woken = tokio::task::unconstrained(reader.woken())
+                .now_or_never()
+                .is_some();
             (sends.load(Ordering::Relaxed), is_woken)
         }));
         for (((sends, is_woken), position), case) in ends.into_iter().zip(positions).zip(cases) {

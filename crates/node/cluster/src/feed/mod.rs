@@ -87,7 +87,10 @@ pub struct ReaderStart {
 impl ReaderStart {
     /// The end of a batch that [`read`] has returned.
     pub fn after(first: &Rows<Batch>) -> ReaderStart {
-        ReaderStart { position: first.end, is_ahead: is_reader_ahead(first) }
+        ReaderStart {
+            position: first.end,
+            is_ahead: is_reader_ahead(first),
+        }
     }
 }
 
@@ -116,8 +119,13 @@ pub async fn read(
 }
 
 pub fn batch_of(answer: Arc<SharedAnswer>) -> Result<Rows<Batch>, ClusterError> {
-    let batch =
-        Rows::of(answer, |body| if let Body::Feed(batch) = body { Some(&**batch) } else { None });
+    let batch = Rows::of(answer, |body| {
+        if let Body::Feed(batch) = body {
+            Some(&**batch)
+        } else {
+            None
+        }
+    });
     batch.map_err(|_| ClusterError::AnswerTooLong)
 }
 
@@ -134,24 +142,57 @@ impl FeedReader {
         start: ReaderStart,
     ) -> FeedReader {
         let position = start.position;
-        let (feeds, key) = (cluster.feeds(), (FeedQuery { after: None, ..query }, caller));
+        let (feeds, key) = (
+            cluster.feeds(),
+            (
+                FeedQuery {
+                    after: None,
+                    ..query
+                },
+                caller,
+            ),
+        );
         let known = feeds.lock().get(&key).and_then(Weak::upgrade);
-        let group =
-            known.filter(|group| group.latest.borrow().serves(position)).unwrap_or_else(|| {
-                let source = FeedSource { cluster, key: key.clone() };
-                let first = Latest { batch: Ok(None), quiet: (position, position), rewinds: 0 };
+        let group = known
+            .filter(|group| group.latest.borrow().serves(position))
+            .unwrap_or_else(|| {
+                let source = FeedSource {
+                    cluster,
+                    key: key.clone(),
+                };
+                let first = Latest {
+                    batch: Ok(None),
+                    quiet: (position, position),
+                    rewinds: 0,
+                };
                 let (sender, latest) = watch::channel(first);
                 let direct = Arc::<DirectReaders>::default();
-                let task = spawn(boxed(follow(source.clone(), sender, direct.clone(), position)));
+                let task = spawn(boxed(follow(
+                    source.clone(),
+                    sender,
+                    direct.clone(),
+                    position,
+                )));
                 let _task = AbortOnDropHandle::new(task);
-                let group = Arc::new(Group { source, latest, direct, _task });
+                let group = Arc::new(Group {
+                    source,
+                    latest,
+                    direct,
+                    _task,
+                });
                 feeds.lock().insert(key, Arc::downgrade(&group));
                 group
             });
         let latest = group.latest.clone();
         let rewinds = latest.borrow().rewinds;
-        let mut reader =
-            FeedReader { latest, group, position, rewinds, catching_up: None, send_now: None };
+        let mut reader = FeedReader {
+            latest,
+            group,
+            position,
+            rewinds,
+            catching_up: None,
+            send_now: None,
+        };
         if start.is_ahead {
             reader.check_position();
         }
@@ -162,8 +203,9 @@ impl FeedReader {
     fn check_position(&mut self) {
         let source = self.group.source.clone();
         let after = self.position;
-        self.catching_up =
-            Some(Box::pin(async move { source.await_leader(after).await.map(Some) }));
+        self.catching_up = Some(Box::pin(async move {
+            source.await_leader(after).await.map(Some)
+        }));
     }
 
     /// Lets the group send batches itself while [`FeedReader::next`] waits. That then returns only
@@ -174,7 +216,11 @@ impl FeedReader {
 
     /// The newest position up to which it has all changes.
     pub fn position(&mut self) -> Position {
-        let Latest { quiet: (from, until), rewinds, .. } = *self.latest.borrow();
+        let Latest {
+            quiet: (from, until),
+            rewinds,
+            ..
+        } = *self.latest.borrow();
         if rewinds != self.rewinds {
             return self.position;
         }
@@ -215,7 +261,12 @@ impl FeedReader {
         let (last_batch, rewinds) = {
             let latest = self.latest.borrow_and_update();
             let last_batch = latest.batch.as_ref().map_err(ClusterError::clone)?;
-            (last_batch.as_ref().map(|(from, batch)| (*from, batch.share())), latest.rewinds)
+            (
+                last_batch
+                    .as_ref()
+                    .map(|(from, batch)| (*from, batch.share())),
+                latest.rewinds,
+            )
         };
         if rewinds != self.rewinds {
             self.rewinds = rewinds;
@@ -237,12 +288,19 @@ impl FeedReader {
         if let Some(send_now) = &self.send_now {
             let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
             // A batch from before `add` was not offered to it.
-            if self.latest.has_changed().is_ok_and(|has_changed| !has_changed) {
+            if self
+                .latest
+                .has_changed()
+                .is_ok_and(|has_changed| !has_changed)
+            {
                 reader.woken().await;
                 return Ok(None);
             }
         }
-        self.latest.changed().await.map_err(|_| ClusterError::Stopping)?;
+        self.latest
+            .changed()
+            .await
+            .map_err(|_| ClusterError::Stopping)?;
         Ok(None)
     }
 }
@@ -258,7 +316,10 @@ impl Drop for Group {
         let feeds = self.source.cluster.feeds();
         let mut groups = feeds.lock();
         // A new group may have its place.
-        if groups.get(&self.source.key).is_some_and(|group| group.strong_count() == 0) {
+        if groups
+            .get(&self.source.key)
+            .is_some_and(|group| group.strong_count() == 0)
+        {
             groups.remove(&self.source.key);
         }
     }
@@ -272,9 +333,21 @@ impl FeedSource {
         wait_max: Option<Duration>,
     ) -> Result<Option<Rows<Batch>>, ClusterError> {
         let (_, caller) = &self.key;
-        let wait = wait_max.map(|max| Wait { index: after.whole_index(), max });
+        let wait = wait_max.map(|max| Wait {
+            index: after.whole_index(),
+            max,
+        });
         let began = Instant::now();
-        match self.ask(after, Read { wait, ..Read::stale(caller) }).await {
+        match self
+            .ask(
+                after,
+                Read {
+                    wait,
+                    ..Read::stale(caller)
+                },
+            )
+            .await
+        {
             Ok(batch) if is_reader_ahead(&batch) => {
                 return self.await_leader(after).await.map(Some);
             }
@@ -312,8 +385,19 @@ impl FeedSource {
 
     async fn ask(&self, after: Position, options: Read) -> Result<Rows<Batch>, ClusterError> {
         let (query, _) = &self.key;
-        let query = FeedQuery { after: Some(after), ..query.clone() };
-        read(&*self.cluster, query, Read { source: Source::Agent, ..options }).await
+        let query = FeedQuery {
+            after: Some(after),
+            ..query.clone()
+        };
+        read(
+            &*self.cluster,
+            query,
+            Read {
+                source: Source::Agent,
+                ..options
+            },
+        )
+        .await
     }
 }
 
@@ -323,7 +407,11 @@ async fn follow(
     direct: Arc<DirectReaders>,
     mut position: Position,
 ) {
-    let wait_max = if source.key.0.is_for_view { VIEW_WAIT_TIME } else { BOOKMARK_INTERVAL };
+    let wait_max = if source.key.0.is_for_view {
+        VIEW_WAIT_TIME
+    } else {
+        BOOKMARK_INTERVAL
+    };
     loop {
         let batch = match source.read(position, Some(wait_max)).await {
             Ok(Some(batch)) => batch,

@@ -36,8 +36,14 @@ fn start(name: &str) -> (Gossip, String) {
         leave_propagate_delay: Duration::from_millis(250),
         ..Timing::default()
     };
-    let config = PoolConfig { timing, ..config(name, address) };
-    (Gossip::start(sockets, config, None).unwrap(), address.to_string())
+    let config = PoolConfig {
+        timing,
+        ..config(name, address)
+    };
+    (
+        Gossip::start(sockets, config, None).unwrap(),
+        address.to_string(),
+    )
 }
 
 /// Waits until a member has a status; none if it is not listed.
@@ -46,7 +52,12 @@ async fn wait_for(gossip: &Gossip, name: &str, status: Option<MemberStatus>) {
     let is_met = |members: &Members| members.get(name).map(|member| member.status) == status;
     let waiting = tokio::time::timeout(TIME_MAX, members.wait_for(is_met));
     let result = waiting.await.map(|met| met.is_ok());
-    assert_eq!(result, Ok(true), "{name} is not {status:?}: {:?}", gossip.members());
+    assert_eq!(
+        result,
+        Ok(true),
+        "{name} is not {status:?}: {:?}",
+        gossip.members()
+    );
 }
 
 #[tokio::test]
@@ -54,7 +65,10 @@ async fn agents_join_change_and_leave() {
     let ((one, at_one), (two, _), (three, _)) = (start("one"), start("two"), start("three"));
     for agent in [&two, &three] {
         let joined = agent.join(std::slice::from_ref(&at_one)).await.unwrap();
-        assert_eq!((joined.reached.as_slice(), joined.failures.len()), (&["one".into()][..], 0));
+        assert_eq!(
+            (joined.reached.as_slice(), joined.failures.len()),
+            (&["one".into()][..], 0)
+        );
     }
     for agent in [&one, &two, &three] {
         for name in ["one", "two", "three"] {
@@ -64,7 +78,10 @@ async fn agents_join_change_and_leave() {
     two.set_tags(tags(&[("dc", "dc2")])).await.unwrap();
     let mut members = three.watch();
     let is_changed = |members: &Members| members["two"].tags.get("dc") == Some("dc2");
-    tokio::time::timeout(TIME_MAX, members.wait_for(is_changed)).await.unwrap().unwrap();
+    tokio::time::timeout(TIME_MAX, members.wait_for(is_changed))
+        .await
+        .unwrap()
+        .unwrap();
 
     two.leave().await.unwrap();
     assert_eq!(two.leave().await, Err(Stopped));
@@ -82,16 +99,28 @@ async fn a_failed_join_says_why() {
     let (one, at_one) = start("one");
     let sockets = GossipSockets::bind(SocketAddr::from(([127, 0, 0, 1], free_port()))).unwrap();
     let at_two = sockets.address().unwrap();
-    let _two =
-        Gossip::start(sockets, PoolConfig { label: "x".into(), ..config("two", at_two) }, None);
+    let _two = Gossip::start(
+        sockets,
+        PoolConfig {
+            label: "x".into(),
+            ..config("two", at_two)
+        },
+        None,
+    );
     let agents = ["127.0.6.13", "no such host", &at_two.to_string(), &at_one];
     let joined = one.join(&agents.map(str::to_owned)).await.unwrap();
     assert_eq!(joined.reached, []);
     let failures: BTreeMap<_, _> = joined.failures.into_iter().collect();
     assert_eq!(failures.len(), 3);
     let port = at_one.rsplit_once(':').unwrap().1;
-    assert!(failures[&format!("127.0.6.13:{port}")].contains("refused"), "{failures:?}");
-    assert!(failures[&at_two.to_string()].contains("a different label"), "{failures:?}");
+    assert!(
+        failures[&format!("127.0.6.13:{port}")].contains("refused"),
+        "{failures:?}"
+    );
+    assert!(
+        failures[&at_two.to_string()].contains("a different label"),
+        "{failures:?}"
+    );
 }
 
 #[test]

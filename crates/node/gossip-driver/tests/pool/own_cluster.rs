@@ -13,10 +13,18 @@ fn an_agent_remembers_the_cluster_to_which_it_returns() {
     let [one, other] = [1, 2].map(uuid::Uuid::from_u128);
     let id: ClusterId = format!("{one} 3").parse().unwrap();
     for earlier in [None, other.to_string().parse().ok()] {
-        let cluster = RememberedCluster { id, earlier, size: 2 };
+        let cluster = RememberedCluster {
+            id,
+            earlier,
+            size: 2,
+        };
         own_cluster::write(data_dir, &cluster).unwrap();
         assert_eq!(own_cluster::read(data_dir).unwrap(), Some(cluster));
-        assert_eq!(fs::read_to_string(&file).unwrap().parse(), Ok(id), "for an earlier version");
+        assert_eq!(
+            fs::read_to_string(&file).unwrap().parse(),
+            Ok(id),
+            "for an earlier version"
+        );
     }
     fs::write(&file, "none").unwrap();
     assert_eq!(own_cluster::read(data_dir).unwrap(), None);

@@ -29,15 +29,25 @@ impl Serf {
         let rpc = format!("127.0.7.{host}:7373");
         let mut command = Command::new("serf");
         command.args(["agent", "-node=serf", "-tag=role=peer", "-log-level=debug"]);
-        command.args([format!("-bind={address}"), format!("-rpc-addr={rpc}")]).args(arguments);
+        command
+            .args([format!("-bind={address}"), format!("-rpc-addr={rpc}")])
+            .args(arguments);
         command.stdout(Stdio::piped()).stderr(Stdio::null());
         let mut process = command.spawn().expect("serf is installed");
         let output = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = mpsc::channel();
         std::thread::spawn(move || {
-            output.lines().map_while(Result::ok).all(|line| sender.send(line).is_ok())
+            output
+                .lines()
+                .map_while(Result::ok)
+                .all(|line| sender.send(line).is_ok())
         });
-        let serf = Serf { process, rpc, address: address.to_string(), lines };
+        let serf = Serf {
+            process,
+            rpc,
+            address: address.to_string(),
+            lines,
+        };
         serf.wait_for("serf", "alive");
         serf
     }
@@ -45,7 +55,10 @@ impl Serf {
     /// Runs a command of serf and returns its output.
     fn run(&self, arguments: &[&str]) -> String {
         let mut command = Command::new("serf");
-        command.arg(arguments[0]).arg(format!("-rpc-addr={}", self.rpc)).args(&arguments[1..]);
+        command
+            .arg(arguments[0])
+            .arg(format!("-rpc-addr={}", self.rpc))
+            .args(&arguments[1..]);
         String::from_utf8(command.output().unwrap().stdout).unwrap()
     }
 
@@ -54,11 +67,16 @@ impl Serf {
         let deadline = Instant::now() + TIME_MAX;
         loop {
             let members = self.run(&["members"]);
-            let line = members.lines().find(|line| line.split(' ').next() == Some(name));
+            let line = members
+                .lines()
+                .find(|line| line.split(' ').next() == Some(name));
             if line.is_some_and(|line| line.contains(text)) {
                 return;
             }
-            assert!(Instant::now() < deadline, "{name} is not {text}:\n{members}");
+            assert!(
+                Instant::now() < deadline,
+                "{name} is not {text}:\n{members}"
+            );
         }
     }
 
@@ -79,8 +97,15 @@ impl Drop for Serf {
 fn start(name: &str, host: u8, key: Option<GossipKey>) -> (Gossip, String) {
     let sockets = GossipSockets::bind(SocketAddr::from(([127, 0, 7, host], 0))).unwrap();
     let address = sockets.address().unwrap();
-    let config = PoolConfig { label: String::new(), keyring: key.into(), ..config(name, address) };
-    (Gossip::start(sockets, config, None).unwrap(), address.to_string())
+    let config = PoolConfig {
+        label: String::new(),
+        keyring: key.into(),
+        ..config(name, address)
+    };
+    (
+        Gossip::start(sockets, config, None).unwrap(),
+        address.to_string(),
+    )
 }
 
 #[tokio::test]
@@ -105,7 +130,10 @@ async fn agents_of_serf_and_tribune_share_a_pool() {
     serf.run(&["tags", "-set", "zone=a"]);
     let has_tag = |members: &Members| members["serf"].tags.get("zone") == Some("a");
     let mut members = two.watch();
-    tokio::time::timeout(TIME_MAX, members.wait_for(has_tag)).await.unwrap().unwrap();
+    tokio::time::timeout(TIME_MAX, members.wait_for(has_tag))
+        .await
+        .unwrap()
+        .unwrap();
 
     // A living member contradicts an operator.
     serf.run(&["force-leave", "one"]);
@@ -118,8 +146,12 @@ async fn agents_of_serf_and_tribune_share_a_pool() {
     // Both contradict the claim that they do not answer.
     let socket = UdpSocket::bind("127.0.7.4:0").unwrap();
     let claim = b"\x03\x83\xa4From\xa1x\xabIncarnation\x09\xa4Node";
-    socket.send_to(&[&claim[..], b"\xa3one"].concat(), &serf.address).unwrap();
-    socket.send_to(&[&claim[..], b"\xa4serf"].concat(), &at_one).unwrap();
+    socket
+        .send_to(&[&claim[..], b"\xa3one"].concat(), &serf.address)
+        .unwrap();
+    socket
+        .send_to(&[&claim[..], b"\xa4serf"].concat(), &at_one)
+        .unwrap();
     drop(two);
     wait_for(&one, "two", Some(MemberStatus::Failed)).await;
     serf.wait_for("two", "failed");
@@ -142,7 +174,10 @@ async fn agents_of_serf_fail_leave_and_encrypt() {
     let bytes: Vec<u8> = (0..16).collect();
     let (one, at_one) = start("one", 12, GossipKey::new(&bytes));
     let (outsider, _) = start("outsider", 13, None);
-    let refused = outsider.join(std::slice::from_ref(&serf.address)).await.unwrap();
+    let refused = outsider
+        .join(std::slice::from_ref(&serf.address))
+        .await
+        .unwrap();
     assert_eq!(refused.reached, []);
     one.join(std::slice::from_ref(&serf.address)).await.unwrap();
     wait_for(&one, "serf", Some(MemberStatus::Alive)).await;
@@ -151,20 +186,39 @@ async fn agents_of_serf_fail_leave_and_encrypt() {
     let (new, new_text) = ([7; 16], "BwcHBwcHBwcHBwcHBwcHBw==");
     serf.run(&["keys", &format!("-install={new_text}")]);
     assert_eq!(one.keys.keyring.borrow().keys.len(), 2);
-    for (action, key) in
-        [(KeyAction::Use, &new[..]), (KeyAction::Use, &bytes), (KeyAction::Remove, &new)]
-    {
+    for (action, key) in [
+        (KeyAction::Use, &new[..]),
+        (KeyAction::Use, &bytes),
+        (KeyAction::Remove, &new),
+    ] {
         let key = tribune_state::Secret::new(key.to_vec());
-        let request = keys::KeyringRequest { action, key, relay_factor: 1, is_local_only: true };
-        let report = keys::carry_out(&[(false, &one.keys)], &request).await.remove(0);
-        assert_eq!((report.nodes, report.messages), (2, Default::default()), "{action:?}");
+        let request = keys::KeyringRequest {
+            action,
+            key,
+            relay_factor: 1,
+            is_local_only: true,
+        };
+        let report = keys::carry_out(&[(false, &one.keys)], &request)
+            .await
+            .remove(0);
+        assert_eq!(
+            (report.nodes, report.messages),
+            (2, Default::default()),
+            "{action:?}"
+        );
     }
     let list = serf.run(&["keys", "-list"]);
-    assert!(list.contains(key) && list.contains("[2/2]") && !list.contains(new_text), "{list}");
+    assert!(
+        list.contains(key) && list.contains("[2/2]") && !list.contains(new_text),
+        "{list}"
+    );
     serf.run(&["leave"]);
     wait_for(&one, "serf", Some(MemberStatus::Left)).await;
 
-    let serf = Serf::start(11, &[&format!("-encrypt={key}"), &format!("-join={at_one}")]);
+    let serf = Serf::start(
+        11,
+        &[&format!("-encrypt={key}"), &format!("-join={at_one}")],
+    );
     wait_for(&one, "serf", Some(MemberStatus::Alive)).await;
     drop(serf);
     wait_for(&one, "serf", Some(MemberStatus::Failed)).await;

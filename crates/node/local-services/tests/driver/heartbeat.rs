@@ -17,11 +17,15 @@ fn the_file_decides_the_downtime() {
     fs::remove_file(path.join(HEARTBEAT_FILE)).unwrap();
     assert_eq!(establish_downtime(path), Downtime::Brief);
 
-    registrations.set_modified(UNIX_EPOCH + Duration::from_secs(1)).unwrap();
+    registrations
+        .set_modified(UNIX_EPOCH + Duration::from_secs(1))
+        .unwrap();
     fs::remove_file(path.join(HEARTBEAT_FILE)).unwrap();
     assert_eq!(establish_downtime(path), Downtime::Reboot);
     // A start that fails has already written the registrations again.
-    registrations.set_modified(UNIX_EPOCH + unix_time()).unwrap();
+    registrations
+        .set_modified(UNIX_EPOCH + unix_time())
+        .unwrap();
     assert_eq!(establish_downtime(path), Downtime::Reboot);
 
     record_now(path);

@@ -49,7 +49,11 @@ impl Cluster for OneServer {
     fn propose(&self, command: Command, _: Write) -> Pending<'_, Result<Outcome, ClusterError>> {
         let mut store = self.0.lock().unwrap();
         let at = LogIndex(store.at().0 + 1);
-        let applied = store.apply(&Entry { at, stamp: Stamp::default(), command });
+        let applied = store.apply(&Entry {
+            at,
+            stamp: Stamp::default(),
+            command,
+        });
         Box::pin(async move { Ok(applied.outcome) })
     }
 
@@ -91,7 +95,10 @@ impl Prober for Fixed {
             if !ends {
                 std::future::pending::<()>().await;
             }
-            ProbeOutcome { status: CheckStatus::Passing, output: "well".into() }
+            ProbeOutcome {
+                status: CheckStatus::Passing,
+                output: "well".into(),
+            }
         })
     }
 }
@@ -134,19 +141,32 @@ impl Agent {
             &mut tasks,
         )
         .unwrap();
-        Agent { local, cluster, shutdown, tasks }
+        Agent {
+            local,
+            cluster,
+            shutdown,
+            tasks,
+        }
     }
 
     async fn register(&self, body: &str) {
         let definition = serde_json::from_str(body).unwrap();
-        let request = Request::RegisterService { definition, replace_existing_checks: false };
+        let request = Request::RegisterService {
+            definition,
+            replace_existing_checks: false,
+        };
         self.local.request(request).await.unwrap();
     }
 
     /// Waits until readers see this status.
     async fn until(&self, check: &str, status: &str) {
         let mut changed = self.local.changed();
-        while self.local.checks().get(check).is_none_or(|row| row.status.as_str() != status) {
+        while self
+            .local
+            .checks()
+            .get(check)
+            .is_none_or(|row| row.status.as_str() != status)
+        {
             changed.changed().await.unwrap();
         }
     }
@@ -164,11 +184,19 @@ async fn a_registered_service_is_in_the_catalog_and_its_check_runs() {
     let agent = Agent::start(None, true);
     agent.register(BODY).await;
     let view = agent.cluster.view();
-    assert!(view.catalog().service(&"node1".into(), &"s".into()).is_some());
+    assert!(
+        view.catalog()
+            .service(&"node1".into(), &"s".into())
+            .is_some()
+    );
     assert_eq!(agent.local.service("s").unwrap().port, 80);
     agent.until("service:s", "passing").await;
     assert_eq!(agent.local.checks_by_service().concerning("s").len(), 1);
-    agent.local.request(Request::DeregisterService("s".into())).await.unwrap();
+    agent
+        .local
+        .request(Request::DeregisterService("s".into()))
+        .await
+        .unwrap();
     assert!(agent.local.services().is_empty() && agent.local.service("s").is_none());
     agent.stop().await;
 }
@@ -184,7 +212,11 @@ async fn only_a_change_of_its_own_service_outdates_a_row() {
         agent.register(r#"{"Name":"other"}"#).await;
         assert_eq!(waiting.as_mut().now_or_never(), None);
         if is_removed {
-            agent.local.request(Request::DeregisterService("s".into())).await.unwrap();
+            agent
+                .local
+                .request(Request::DeregisterService("s".into()))
+                .await
+                .unwrap();
         } else {
             agent.register(r#"{"Name":"s","Port":81}"#).await;
         }
@@ -199,15 +231,30 @@ async fn a_duplicate_leaves_the_catalog_alone_from_its_first_read_on() {
     let first = Agent::start(None, true);
     first.register(BODY).await;
     let (holder, name_holder) = watch::channel(Some(([10, 0, 0, 9], 8301).into()));
-    let access = CatalogAccess { name_holder, ..CatalogAccess::default() };
+    let access = CatalogAccess {
+        name_holder,
+        ..CatalogAccess::default()
+    };
     let (cluster, prober) = (first.cluster.clone(), Arc::new(Fixed { ends: true }));
     first.stop().await;
     let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
-    let _duplicate =
-        Local::start(settings(), None, cluster.clone(), access, prober, stop, &mut tasks).unwrap();
+    let _duplicate = Local::start(
+        settings(),
+        None,
+        cluster.clone(),
+        access,
+        prober,
+        stop,
+        &mut tasks,
+    )
+    .unwrap();
     let has_service = async || {
         let _ = tokio::time::timeout(Duration::from_secs(60), holder.closed()).await;
-        cluster.view().catalog().service(&"node1".into(), &"s".into()).is_some()
+        cluster
+            .view()
+            .catalog()
+            .service(&"node1".into(), &"s".into())
+            .is_some()
     };
     assert!(has_service().await);
     holder.send_replace(None);
@@ -224,8 +271,18 @@ async fn a_start_logs_each_registration_once_and_many_as_their_number() {
         };
         let body = |n| format!(r#"{{"Name":"web","ID":"web{n}","Check":{{"TTL":"1h"}}}}"#);
         let services = (0..services).map(|n| service(&body(n))).collect();
-        let declared = Declarations { services, checks: Vec::new() };
-        let agent = Agent::start_with(Settings { declared, ..settings() }, None, true);
+        let declared = Declarations {
+            services,
+            checks: Vec::new(),
+        };
+        let agent = Agent::start_with(
+            Settings {
+                declared,
+                ..settings()
+            },
+            None,
+            true,
+        );
         agent.local.request(Request::SyncNow).await.unwrap();
         agent.stop().await;
     };
@@ -236,8 +293,10 @@ async fn a_start_logs_each_registration_once_and_many_as_their_number() {
     ];
     assert_eq!(log.with("registered"), one);
     start(3000).await;
-    let many =
-        ["INFO message=check registered count=3000", "INFO message=service registered count=3000"];
+    let many = [
+        "INFO message=check registered count=3000",
+        "INFO message=service registered count=3000",
+    ];
     assert_eq!(log.with("registered")[one.len()..], many);
 }
 
@@ -251,7 +310,9 @@ async fn a_probe_that_never_ends_is_cancelled() {
             changed.changed().await.unwrap();
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), probe_ends).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), probe_ends)
+        .await
+        .unwrap();
     agent.stop().await;
 }
 
@@ -259,13 +320,27 @@ async fn a_probe_that_never_ends_is_cancelled() {
 async fn alias_checks_with_the_same_indexes_share_one_read() {
     let cluster: Arc<dyn Cluster> = Arc::new(OneServer::default());
     let mut watches = NodeWatches::default();
-    let after = |index| SeenIndexes { node: Index(index), checks: Index(index) };
-    let at = [("a", "n", 0), ("b", "n", 0), ("c", "n", 7), ("d", "m", 0), ("e", "n", 0)];
+    let after = |index| SeenIndexes {
+        node: Index(index),
+        checks: Index(index),
+    };
+    let at = [
+        ("a", "n", 0),
+        ("b", "n", 0),
+        ("c", "n", 7),
+        ("d", "m", 0),
+        ("e", "n", 0),
+    ];
     for (check, node, index) in at {
         let (check, node) = (check.into(), node.into());
         watches.begin(
             &cluster,
-            Follow { check, generation: 3, node, after: after(index) },
+            Follow {
+                check,
+                generation: 3,
+                node,
+                after: after(index),
+            },
             Caller::Anonymous,
         );
     }
@@ -273,7 +348,9 @@ async fn alias_checks_with_the_same_indexes_share_one_read() {
     while !watches.is_empty() {
         let mut group = Vec::new();
         for input in watches.next().await {
-            let Input::Followed(followed) = input else { panic!("{input:?}") };
+            let Input::Followed(followed) = input else {
+                panic!("{input:?}")
+            };
             assert!(followed.generation == 3 && followed.found.is_ok());
             group.push(followed.check.to_string());
         }
@@ -282,7 +359,12 @@ async fn alias_checks_with_the_same_indexes_share_one_read() {
     groups.sort();
     assert_eq!(groups, ["abe", "c", "d"]);
     // Each check can read again.
-    let again = Follow { check: "a".into(), generation: 4, node: "n".into(), after: after(0) };
+    let again = Follow {
+        check: "a".into(),
+        generation: 4,
+        node: "n".into(),
+        after: after(0),
+    };
     watches.begin(&cluster, again, Caller::Anonymous);
     assert_eq!(watches.next().await.len(), 1);
 }
@@ -291,9 +373,15 @@ async fn alias_checks_with_the_same_indexes_share_one_read() {
 async fn registrations_survive_a_stop() {
     let path = std::env::temp_dir().join(format!("registrations-{}", std::process::id()));
     let agent = Agent::start(Some(&path), true);
-    agent.register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#).await;
+    agent
+        .register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#)
+        .await;
     let (check, status, output) = ("t".into(), CheckStatus::Warning, "so so".into());
-    let update = Request::UpdateTtl(TtlUpdate { check, status, output });
+    let update = Request::UpdateTtl(TtlUpdate {
+        check,
+        status,
+        output,
+    });
     agent.local.request(update).await.unwrap();
     agent.stop().await;
     let again = Agent::start(Some(&path), true);
@@ -308,7 +396,10 @@ async fn requests_after_shutdown_return_an_error() {
     let agent = Agent::start(None, true);
     let local = agent.local.clone();
     agent.stop().await;
-    assert_eq!(local.request(Request::SyncNow).await, Err(RequestError::Stopping));
+    assert_eq!(
+        local.request(Request::SyncNow).await,
+        Err(RequestError::Stopping)
+    );
 }
 
 #[test]
@@ -331,7 +422,11 @@ fn the_oldest_removals_are_forgotten() {
 #[test]
 fn a_service_is_concerned_by_its_own_checks_and_the_checks_of_the_node() {
     let rows = [("a", "web"), ("b", ""), ("c", "db"), ("d", "web")].map(|(id, service)| {
-        Arc::new(CheckRow { id: id.into(), service_id: service.into(), ..CheckRow::default() })
+        Arc::new(CheckRow {
+            id: id.into(),
+            service_id: service.into(),
+            ..CheckRow::default()
+        })
     });
     let checks = ChecksByService::new(rows.iter());
     for (service, expected) in [("web", "abd"), ("db", "bc"), ("other", "b")] {

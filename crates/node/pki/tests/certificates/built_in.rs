@@ -39,7 +39,12 @@ fn alternative_names(pem: &str) -> Vec<String> {
     let der = der_of(pem);
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).unwrap();
     let names = certificate.subject_alternative_name().unwrap().unwrap();
-    names.value.general_names.iter().map(|name| name.to_string()).collect()
+    names
+        .value
+        .general_names
+        .iter()
+        .map(|name| name.to_string())
+        .collect()
 }
 
 #[test]
@@ -48,11 +53,19 @@ fn a_client_agent_may_have_any_plain_name_without_the_label_server() {
         ("a host", "web.example", true),
         ("one label", "web", true),
         ("the name of client agents", "client.dc1.consul", true),
-        ("a label that only contains the word", "webserver.server-1.example", true),
+        (
+            "a label that only contains the word",
+            "webserver.server-1.example",
+            true,
+        ),
         ("a server", "server.dc1.consul", false),
         ("a server in upper case", "SERVER.dc1.consul", false),
         ("a server with a final dot", "server.dc1.consul.", false),
-        ("a server of another datacenter and domain", "server.dc2.corp", false),
+        (
+            "a server of another datacenter and domain",
+            "server.dc2.corp",
+            false,
+        ),
         ("one server by its node", "node1.server.dc1.consul", false),
         ("a wildcard", "*.dc1.consul", false),
         ("a wildcard within a label", "serv*.dc1.consul", false),
@@ -70,7 +83,12 @@ fn a_client_agent_may_have_any_plain_name_without_the_label_server() {
 fn a_certificate_has_the_agents_id_localhost_and_the_requested_names() {
     let dns_names = vec!["web.example".to_owned()];
     let addresses = vec![IpAddr::from([192, 0, 2, 1])];
-    let pem = signed(&CertificateRequest { dns_names, addresses, ..request() }).unwrap();
+    let pem = signed(&CertificateRequest {
+        dns_names,
+        addresses,
+        ..request()
+    })
+    .unwrap();
     let id = format!("URI(spiffe://{CLUSTER}.consul/agent/client/dc/dc1/id/node1)");
     let expected = [
         id.as_str(),
@@ -88,7 +106,11 @@ fn a_request_may_have_64_names_and_addresses() {
     let check = |case: &str, names: usize, addresses: usize, expected: Result<&str, &str>| {
         let dns_names = vec!["web.example".to_owned(); names];
         let addresses = vec![IpAddr::from([192, 0, 2, 1]); addresses];
-        let found = signed(&CertificateRequest { dns_names, addresses, ..request() });
+        let found = signed(&CertificateRequest {
+            dns_names,
+            addresses,
+            ..request()
+        });
         assert_outcome(case, found.map(|_| "signed".to_owned()), expected);
     };
     check("64 in all", 32, 32, Ok("signed"));
@@ -99,14 +121,28 @@ fn a_request_may_have_64_names_and_addresses() {
 #[test]
 fn the_name_of_a_node_is_one_segment_of_its_id() {
     for (case, node, segment, other_node) in [
-        ("a plain name", "web-1.example_a", "web-1.example_a", "1.example_a"),
-        ("a name that starts like another", "web-10", "web-10", "web-1"),
+        (
+            "a plain name",
+            "web-1.example_a",
+            "web-1.example_a",
+            "1.example_a",
+        ),
+        (
+            "a name that starts like another",
+            "web-10",
+            "web-10",
+            "web-1",
+        ),
         ("slashes", "a/id/b", "a%2Fid%2Fb", "b"),
         ("a percent sign", "%62", "%2562", "b"),
         ("a query and a fragment", "a?b#c", "a%3Fb%23c", "a"),
         ("a letter that is not ASCII", "ü", "%C3%BC", "%C3%BC"),
     ] {
-        let pem = signed(&CertificateRequest { node: node.to_owned(), ..request() }).unwrap();
+        let pem = signed(&CertificateRequest {
+            node: node.to_owned(),
+            ..request()
+        })
+        .unwrap();
         let info = CertificateInfo::parse(&der_of(&pem)).unwrap();
         let id = format!("spiffe://{CLUSTER}.consul/agent/client/dc/dc1/id/{segment}");
         assert_eq!(info.uris, [id], "{case}");
@@ -123,8 +159,16 @@ fn only_the_id_of_an_agent_makes_an_agent() {
     };
     check("a client agent", &[AGENT_ID], true);
     check("a service", &[SERVICE_ID], false);
-    check("a service named agent", &["spiffe://a.consul/ns/default/dc/dc1/svc/agent"], false);
-    check("a mesh gateway", &["spiffe://a.consul/gateway/mesh/dc/dc1"], false);
+    check(
+        "a service named agent",
+        &["spiffe://a.consul/ns/default/dc/dc1/svc/agent"],
+        false,
+    );
+    check(
+        "a mesh gateway",
+        &["spiffe://a.consul/gateway/mesh/dc/dc1"],
+        false,
+    );
     check("a CA", &["spiffe://a.consul"], false);
     check("no URI", &["agent"], false);
 }
@@ -133,8 +177,16 @@ fn only_the_id_of_an_agent_makes_an_agent() {
 fn a_root_belongs_to_the_cluster_in_its_trust_domain() {
     let cluster: Uuid = CLUSTER.parse().unwrap();
     for (case, name, expected) in [
-        ("a trust domain", format!("spiffe://{CLUSTER}.consul"), Some(cluster)),
-        ("a trust domain without a UUID", "spiffe://example.org".to_owned(), None),
+        (
+            "a trust domain",
+            format!("spiffe://{CLUSTER}.consul"),
+            Some(cluster),
+        ),
+        (
+            "a trust domain without a UUID",
+            "spiffe://example.org".to_owned(),
+            None,
+        ),
         ("another scheme", format!("https://{CLUSTER}.consul"), None),
         ("a DNS name", format!("{CLUSTER}.consul"), None),
     ] {
@@ -169,11 +221,16 @@ fn a_root_names_its_trust_domain_and_hides_its_key() {
 
 #[test]
 fn a_service_is_no_agent_even_if_its_root_is_trusted() {
-    let (root, mut roots) =
-        (new_root(Uuid::nil(), Duration::from_hours(9)).unwrap(), rustls::RootCertStore::empty());
+    let (root, mut roots) = (
+        new_root(Uuid::nil(), Duration::from_hours(9)).unwrap(),
+        rustls::RootCertStore::empty(),
+    );
     roots.add(der_of(&root.root_cert)).unwrap();
-    let signer =
-        Authority::load(root.root_cert.as_bytes(), root.signing_key.expose().as_bytes()).unwrap();
+    let signer = Authority::load(
+        root.root_cert.as_bytes(),
+        root.signing_key.expose().as_bytes(),
+    )
+    .unwrap();
     let is_admitted = |path: &str| {
         let spec = LeafSpec {
             uri: Some(format!("spiffe://a.consul/{path}")),
@@ -194,7 +251,9 @@ fn the_server_chooses_the_names_and_none_is_that_of_a_server() {
     let root = new_root(Uuid::from_u128(7), DAY).unwrap();
     let mut wish = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();
     wish.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let signing_request = wish.serialize_request(&KeyPair::generate().unwrap()).unwrap();
+    let signing_request = wish
+        .serialize_request(&KeyPair::generate().unwrap())
+        .unwrap();
     let signed = |name: &str| {
         let request = CertificateRequest {
             node: "a/id/b".to_owned(),
@@ -205,12 +264,26 @@ fn the_server_chooses_the_names_and_none_is_that_of_a_server() {
         sign(&root, &request, 2 * DAY)
     };
     let der = der_of(&signed("web.example").unwrap());
-    let (text, info) = (String::from_utf8_lossy(&der), CertificateInfo::parse(&der).unwrap());
+    let (text, info) = (
+        String::from_utf8_lossy(&der),
+        CertificateInfo::parse(&der).unwrap(),
+    );
     assert!(text.contains("web.example") && !text.contains("server"));
     assert!(!x509_parser::parse_x509_certificate(&der).unwrap().1.is_ca());
     assert!(is_of_node(&info, "a/id/b") && !is_of_node(&info, "b"));
     assert_eq!(info.not_after_s, root.not_after_s);
-    for name in ["server.dc1.consul", "SERVER.dc2.corp.", "n1.server.dc1.consul", "*.dc1.consul"] {
-        assert!(signed(name).unwrap_err().to_string().contains("name of a server"), "{name}");
+    for name in [
+        "server.dc1.consul",
+        "SERVER.dc2.corp.",
+        "n1.server.dc1.consul",
+        "*.dc1.consul",
+    ] {
+        assert!(
+            signed(name)
+                .unwrap_err()
+                .to_string()
+                .contains("name of a server"),
+            "{name}"
+        );
     }
 }

@@ -17,12 +17,24 @@ fn only_a_p256_key_is_read() {
     let check = |case: &str, pem: &str, is_read: bool| {
         let key = pkcs8(pem).map(|der| KeyPair::try_from(der).unwrap());
         let public_key = key.as_ref().map(KeyPair::public_key_raw);
-        assert_eq!(public_key, is_read.then_some(original.public_key_raw()), "{case}");
+        assert_eq!(
+            public_key,
+            is_read.then_some(original.public_key_raw()),
+            "{case}"
+        );
     };
     check("PKCS #8", P256, true);
     check("SEC 1", P256_SEC1, true);
-    check("SEC 1 after its curve", &format!("{CURVE}{P256_SEC1}"), true);
-    check("the line breaks of Windows", &P256.replace('\n', "\r\n"), true);
+    check(
+        "SEC 1 after its curve",
+        &format!("{CURVE}{P256_SEC1}"),
+        true,
+    );
+    check(
+        "the line breaks of Windows",
+        &P256.replace('\n', "\r\n"),
+        true,
+    );
     check("P-384 as PKCS #8", P384, false);
     check("P-384 as SEC 1", P384_SEC1, false);
     check("another curve of 256 bits", SECP256K1, false);

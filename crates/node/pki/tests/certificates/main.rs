@@ -51,7 +51,10 @@ fn assert_outcome(case: &str, found: Result<String, String>, expected: Result<&s
         (Err(error), Err(part)) => error.contains(part),
         _ => false,
     };
-    assert!(is_expected, "{case}: expected {expected:?}, found {found:?}");
+    assert!(
+        is_expected,
+        "{case}: expected {expected:?}, found {found:?}"
+    );
 }
 
 /// A certificate with a new P-256 key, made without the code under test.
@@ -91,7 +94,10 @@ impl TestCertificate {
 }
 
 fn der_chain(chain: &[&TestCertificate]) -> Vec<CertificateDer<'static>> {
-    chain.iter().map(|certificate| certificate.der.clone()).collect()
+    chain
+        .iter()
+        .map(|certificate| certificate.der.clone())
+        .collect()
 }
 
 fn der_of(pem: &str) -> CertificateDer<'static> {
@@ -100,7 +106,9 @@ fn der_of(pem: &str) -> CertificateDer<'static> {
 
 fn with_common_name(common_name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, common_name);
+    params
+        .distinguished_name
+        .push(DnType::CommonName, common_name);
     params
 }
 

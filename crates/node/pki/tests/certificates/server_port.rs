@@ -57,7 +57,8 @@ fn admit(
     purpose: Purpose,
 ) -> Result<(), TlsFault> {
     let chain = chain.map(der_chain);
-    tls.admit(chain.as_deref(), purpose, UnixTime::now(), &[]).map(|_| ())
+    tls.admit(chain.as_deref(), purpose, UnixTime::now(), &[])
+        .map(|_| ())
 }
 
 #[track_caller]
@@ -76,16 +77,44 @@ fn only_the_name_of_a_server_opens_a_connection_between_servers() {
     };
     let foreign_id = "spiffe://example.org/ns/default/dc/dc1/svc/web";
     check("a server", server(), AS_SERVER);
-    check("one name of several", leaf(&["localhost", SERVER_NAME]), AS_SERVER);
+    check(
+        "one name of several",
+        leaf(&["localhost", SERVER_NAME]),
+        AS_SERVER,
+    );
     check("upper case", leaf(&["SERVER.DC1.CONSUL"]), AS_SERVER);
-    check("a SPIFFE id of another system", leaf(&[SERVER_NAME, foreign_id]), AS_SERVER);
+    check(
+        "a SPIFFE id of another system",
+        leaf(&[SERVER_NAME, foreign_id]),
+        AS_SERVER,
+    );
     check("a client agent", leaf(&["client.dc1.consul"]), AS_CLIENT);
-    check("another datacenter", leaf(&["server.dc2.consul"]), AS_CLIENT);
-    check("another domain", leaf(&["server.dc1.consul.example"]), AS_CLIENT);
-    check("a name below that of servers", leaf(&["a.server.dc1.consul"]), AS_CLIENT);
-    check("only the common name", with_common_name(SERVER_NAME), AS_CLIENT);
+    check(
+        "another datacenter",
+        leaf(&["server.dc2.consul"]),
+        AS_CLIENT,
+    );
+    check(
+        "another domain",
+        leaf(&["server.dc1.consul.example"]),
+        AS_CLIENT,
+    );
+    check(
+        "a name below that of servers",
+        leaf(&["a.server.dc1.consul"]),
+        AS_CLIENT,
+    );
+    check(
+        "only the common name",
+        with_common_name(SERVER_NAME),
+        AS_CLIENT,
+    );
     check("a service", leaf(&[SERVICE_ID]), refused(Unusable));
-    check("a service with a server's name", leaf(&[SERVER_NAME, SERVICE_ID]), refused(Unusable));
+    check(
+        "a service with a server's name",
+        leaf(&[SERVER_NAME, SERVICE_ID]),
+        refused(Unusable),
+    );
 }
 
 #[test]
@@ -108,11 +137,19 @@ fn a_certificate_must_be_valid_now_and_meant_for_clients() {
     };
     check("expired", expired(server()), refused(Expired));
     check("not valid yet", early, refused(Expired));
-    check("both usages", server_for(&[ServerAuth, ClientAuth]), AS_SERVER);
+    check(
+        "both usages",
+        server_for(&[ServerAuth, ClientAuth]),
+        AS_SERVER,
+    );
     check("any usage", server_for(&[Any]), AS_SERVER);
     check("only serverAuth", server_for(&[ServerAuth]), refused(Usage));
     check("an unknown extension", with_extension(false), AS_SERVER);
-    check("an unknown critical extension", with_extension(true), refused(Unusable));
+    check(
+        "an unknown critical extension",
+        with_extension(true),
+        refused(Unusable),
+    );
 }
 
 #[test]
@@ -122,24 +159,64 @@ fn a_chain_must_lead_to_a_configured_root() {
     let check = |case: &str, chain: &[&TestCertificate], expected: Admission| {
         check_chain(case, &tls, chain, expected);
     };
-    let (other, same_name) = (TestCertificate::root("other"), TestCertificate::root("root"));
+    let (other, same_name) = (
+        TestCertificate::root("other"),
+        TestCertificate::root("root"),
+    );
     check("no certificate", &[], refused(NoCertificate));
-    check("self-signed", &[&TestCertificate::self_signed(server())], refused(OtherCa));
+    check(
+        "self-signed",
+        &[&TestCertificate::self_signed(server())],
+        refused(OtherCa),
+    );
     check("another CA", &[&other.sign(server())], refused(OtherCa));
-    check("another CA in the chain", &[&other.sign(server()), &other], refused(OtherCa));
-    check("another CA with the root's name", &[&same_name.sign(server())], refused(OtherCa));
-    check("a valid one second", &[&other.sign(server()), &root.sign(server())], refused(OtherCa));
+    check(
+        "another CA in the chain",
+        &[&other.sign(server()), &other],
+        refused(OtherCa),
+    );
+    check(
+        "another CA with the root's name",
+        &[&same_name.sign(server())],
+        refused(OtherCa),
+    );
+    check(
+        "a valid one second",
+        &[&other.sign(server()), &root.sign(server())],
+        refused(OtherCa),
+    );
 
     let (middle, old) = (root.sign(ca("middle")), root.sign(expired(ca("old"))));
     let not_a_ca = root.sign(with_common_name("not a CA"));
-    check("an intermediate", &[&middle.sign(server()), &middle], AS_SERVER);
-    check("a missing intermediate", &[&middle.sign(server())], refused(OtherCa));
-    check("an expired intermediate", &[&old.sign(server()), &old], refused(Expired));
-    check("signed by a leaf", &[&not_a_ca.sign(server()), &not_a_ca], refused(Constraints));
+    check(
+        "an intermediate",
+        &[&middle.sign(server()), &middle],
+        AS_SERVER,
+    );
+    check(
+        "a missing intermediate",
+        &[&middle.sign(server())],
+        refused(OtherCa),
+    );
+    check(
+        "an expired intermediate",
+        &[&old.sign(server()), &old],
+        refused(Expired),
+    );
+    check(
+        "signed by a leaf",
+        &[&not_a_ca.sign(server()), &not_a_ca],
+        refused(Constraints),
+    );
 
     let shared = TestCertificate::self_signed(server());
     let sharing = port(&shared, &["verify_incoming"]);
-    check_chain("one self-signed certificate on all agents", &sharing, &[&shared], AS_SERVER);
+    check_chain(
+        "one self-signed certificate on all agents",
+        &sharing,
+        &[&shared],
+        AS_SERVER,
+    );
 }
 
 #[test]
@@ -158,10 +235,26 @@ fn the_constraints_of_an_intermediate_apply() {
     let limited = root.sign(params);
     let below = limited.sign(ca("below"));
     let with_name = |name: &str| limited.sign(leaf(&[SERVER_NAME, name]));
-    check("permitted names", &[&with_name("web.consul"), &limited], AS_SERVER);
-    check("another name", &[&with_name("web.example"), &limited], refused(Constraints));
-    check("an excluded name", &[&with_name("web.dc2.consul"), &limited], refused(Constraints));
-    check("a path too long", &[&below.sign(server()), &below, &limited], refused(Constraints));
+    check(
+        "permitted names",
+        &[&with_name("web.consul"), &limited],
+        AS_SERVER,
+    );
+    check(
+        "another name",
+        &[&with_name("web.example"), &limited],
+        refused(Constraints),
+    );
+    check(
+        "an excluded name",
+        &[&with_name("web.dc2.consul"), &limited],
+        refused(Constraints),
+    );
+    check(
+        "a path too long",
+        &[&below.sign(server()), &below, &limited],
+        refused(Constraints),
+    );
 }
 
 #[test]
@@ -176,27 +269,65 @@ fn each_setting_refuses_the_peers_that_it_is_documented_to() {
         };
     check("plain text", &[], None, AS_SERVER);
     check("plain text", &["verify_outgoing"], None, AS_SERVER);
-    check("plain text", &["verify_server_hostname"], None, [Err(NoTls), Ok(())]);
+    check(
+        "plain text",
+        &["verify_server_hostname"],
+        None,
+        [Err(NoTls), Ok(())],
+    );
     check("plain text", &["verify_incoming"], None, refused(NoTls));
-    check("plain text", &["verify_incoming", "allow_tls"], None, refused(NoTls));
+    check(
+        "plain text",
+        &["verify_incoming", "allow_tls"],
+        None,
+        refused(NoTls),
+    );
 
     let foreign = TestCertificate::root("other").sign(server());
     let foreign: &[&TestCertificate] = &[&foreign];
     check("another CA", &[], Some(foreign), [Err(OtherCa), Ok(())]);
-    check("another CA", &["verify_server_hostname"], Some(foreign), [Err(OtherCa), Ok(())]);
-    check("another CA", &["verify_incoming", "allow_tls"], Some(foreign), refused(OtherCa));
-    check_chain("a server without a CA", &PortTls::default(), foreign, AS_SERVER);
+    check(
+        "another CA",
+        &["verify_server_hostname"],
+        Some(foreign),
+        [Err(OtherCa), Ok(())],
+    );
+    check(
+        "another CA",
+        &["verify_incoming", "allow_tls"],
+        Some(foreign),
+        refused(OtherCa),
+    );
+    check_chain(
+        "a server without a CA",
+        &PortTls::default(),
+        foreign,
+        AS_SERVER,
+    );
 }
 
 #[test]
 fn a_request_for_a_certificate_needs_tls_and_allow_tls() {
     let root = TestCertificate::root("root");
-    let (signing, other) = (port(&root, &["verify_incoming", "allow_tls"]), port(&root, &[]));
+    let (signing, other) = (
+        port(&root, &["verify_incoming", "allow_tls"]),
+        port(&root, &[]),
+    );
     let no_certificate: &[&TestCertificate] = &[];
     for (case, tls, chain, expected) in [
-        ("TLS without a certificate", &signing, Some(no_certificate), Ok(())),
+        (
+            "TLS without a certificate",
+            &signing,
+            Some(no_certificate),
+            Ok(()),
+        ),
         ("plain text", &signing, None, Err(NoTls)),
-        ("a server that does not sign", &other, Some(no_certificate), Err(NoAutoEncrypt)),
+        (
+            "a server that does not sign",
+            &other,
+            Some(no_certificate),
+            Err(NoAutoEncrypt),
+        ),
         ("plain text to an open server", &other, None, Err(NoTls)),
     ] {
         assert_eq!(admit(tls, chain, Purpose::Certificate), expected, "{case}");
@@ -205,12 +336,23 @@ fn a_request_for_a_certificate_needs_tls_and_allow_tls() {
 
 #[test]
 fn the_built_in_ca_admits_only_client_agents_each_for_its_node() {
-    let (root, built_in) = (TestCertificate::root("root"), TestCertificate::root("built-in"));
-    let pair = PemPair { certificate: built_in.pem(), key: built_in.key.serialize_pem() };
+    let (root, built_in) = (
+        TestCertificate::root("root"),
+        TestCertificate::root("built-in"),
+    );
+    let pair = PemPair {
+        certificate: built_in.pem(),
+        key: built_in.key.serialize_pem(),
+    };
     let rows = [Arc::new(root_row(pair).unwrap())];
     let signing = port(&root, &["verify_incoming", "allow_tls"]);
     let role = |tls: &PortTls, chain: &[&TestCertificate], purpose: Purpose| {
-        tls.admit(Some(der_chain(chain).as_slice()), purpose, UnixTime::now(), &rows)
+        tls.admit(
+            Some(der_chain(chain).as_slice()),
+            purpose,
+            UnixTime::now(),
+            &rows,
+        )
     };
     let check = |case: &str, chain: &[&TestCertificate], expected: Result<&str, TlsFault>| {
         let found = role(&signing, chain, Purpose::Requests).map(|role| match role {
@@ -220,18 +362,44 @@ fn the_built_in_ca_admits_only_client_agents_each_for_its_node() {
         assert_eq!(found, expected.map(str::to_owned), "{case}");
     };
     let agent = built_in.sign(leaf(&[AGENT_ID, SERVER_NAME]));
-    let (secondary, retired) = (built_in.sign(ca("secondary")), TestCertificate::root("retired"));
+    let (secondary, retired) = (
+        built_in.sign(ca("secondary")),
+        TestCertificate::root("retired"),
+    );
     check("a client agent", &[&agent], Ok(AGENT_ID));
-    check("an agent from the configured CA", &[&root.sign(leaf(&[AGENT_ID]))], Ok("any node"));
-    check("an expired agent", &[&built_in.sign(expired(leaf(&[AGENT_ID])))], Err(Expired));
-    check("a service", &[&built_in.sign(leaf(&[SERVICE_ID]))], Err(Unusable));
+    check(
+        "an agent from the configured CA",
+        &[&root.sign(leaf(&[AGENT_ID]))],
+        Ok("any node"),
+    );
+    check(
+        "an expired agent",
+        &[&built_in.sign(expired(leaf(&[AGENT_ID])))],
+        Err(Expired),
+    );
+    check(
+        "a service",
+        &[&built_in.sign(leaf(&[SERVICE_ID]))],
+        Err(Unusable),
+    );
     check("no id", &[&built_in.sign(server())], Err(Unusable));
-    check("a retired root", &[&retired.sign(leaf(&[AGENT_ID]))], Err(OtherCa));
-    check("a secondary's CA", &[&secondary.sign(leaf(&[AGENT_ID])), &secondary], Err(OtherCa));
+    check(
+        "a retired root",
+        &[&retired.sign(leaf(&[AGENT_ID]))],
+        Err(OtherCa),
+    );
+    check(
+        "a secondary's CA",
+        &[&secondary.sign(leaf(&[AGENT_ID])), &secondary],
+        Err(OtherCa),
+    );
 
     assert_eq!(role(&signing, &[&agent], Purpose::Servers), Err(NotServer));
     let not_signing = port(&root, &["verify_incoming"]);
-    assert_eq!(role(&not_signing, &[&agent], Purpose::Requests), Err(OtherCa));
+    assert_eq!(
+        role(&not_signing, &[&agent], Purpose::Requests),
+        Err(OtherCa)
+    );
 }
 
 #[test]
@@ -249,14 +417,49 @@ fn an_agent_trusts_a_server_by_its_ca_and_optionally_by_its_name() {
     let (always, only_by_ca, never) = ([true, true], [true, false], [false, false]);
     let named = |name: &str| root.sign(leaf(&[name]));
     check("a server", named(SERVER_NAME), None, always);
-    check("a client agent", named("client.dc1.consul"), None, only_by_ca);
-    check("a remote server at home", named("server.dc2.consul"), None, only_by_ca);
-    check("a remote server in its datacenter", named("server.dc2.consul"), Some("dc2"), always);
-    check("a local server in another datacenter", named(SERVER_NAME), Some("dc2"), only_by_ca);
-    check("another CA", TestCertificate::root("other").sign(server()), None, never);
+    check(
+        "a client agent",
+        named("client.dc1.consul"),
+        None,
+        only_by_ca,
+    );
+    check(
+        "a remote server at home",
+        named("server.dc2.consul"),
+        None,
+        only_by_ca,
+    );
+    check(
+        "a remote server in its datacenter",
+        named("server.dc2.consul"),
+        Some("dc2"),
+        always,
+    );
+    check(
+        "a local server in another datacenter",
+        named(SERVER_NAME),
+        Some("dc2"),
+        only_by_ca,
+    );
+    check(
+        "another CA",
+        TestCertificate::root("other").sign(server()),
+        None,
+        never,
+    );
     check("expired", root.sign(expired(server())), None, never);
-    check("only clientAuth", root.sign(server_for(&[ClientAuth])), None, never);
-    check("a service", root.sign(leaf(&[SERVER_NAME, SERVICE_ID])), None, never);
+    check(
+        "only clientAuth",
+        root.sign(server_for(&[ClientAuth])),
+        None,
+        never,
+    );
+    check(
+        "a service",
+        root.sign(leaf(&[SERVER_NAME, SERVICE_ID])),
+        None,
+        never,
+    );
 
     assert!(!by_ca.trusts(None, None, UnixTime::now()));
     assert!(port(&root, &[]).trusts(None, None, UnixTime::now()));
@@ -271,7 +474,12 @@ fn try_handshake(
 ) -> Option<String> {
     let tls = port(root, &["verify_incoming"]);
     let key = PrivateKeyDer::Pkcs8(holder.key.serialize_der().into());
-    let key = tls.settings.provider.key_provider.load_private_key(key).unwrap();
+    let key = tls
+        .settings
+        .provider
+        .key_provider
+        .load_private_key(key)
+        .unwrap();
     let own = CertifiedKey::new(der_chain(&[shown]), key);
     tls.settings.own.0.send_replace(Some(Arc::new(own)));
     trial(&tls, is_server)
@@ -283,16 +491,40 @@ fn an_agent_learns_beforehand_whether_its_peers_would_refuse_it() {
     let check = |case: &str, own: &TestCertificate, expected: [Option<TlsFault>; 2]| {
         let [as_server, as_client] = expected;
         let explained = as_server.map(|fault| fault.explain("this server", SERVER_NAME));
-        assert_eq!(try_handshake(&root, own, own, true), explained, "{case}, on a server");
+        assert_eq!(
+            try_handshake(&root, own, own, true),
+            explained,
+            "{case}, on a server"
+        );
         let explained = as_client.map(|fault| fault.explain("this agent", SERVER_NAME));
-        assert_eq!(try_handshake(&root, own, own, false), explained, "{case}, on a client agent");
+        assert_eq!(
+            try_handshake(&root, own, own, false),
+            explained,
+            "{case}, on a client agent"
+        );
     };
     check("a server", &root.sign(server()), [None, None]);
-    check("a client agent", &root.sign(leaf(&["client.dc1.consul"])), [Some(NotServer), None]);
-    check("only clientAuth", &root.sign(server_for(&[ClientAuth])), [Some(Usage), None]);
-    check("only serverAuth", &root.sign(server_for(&[ServerAuth])), [Some(Usage); 2]);
+    check(
+        "a client agent",
+        &root.sign(leaf(&["client.dc1.consul"])),
+        [Some(NotServer), None],
+    );
+    check(
+        "only clientAuth",
+        &root.sign(server_for(&[ClientAuth])),
+        [Some(Usage), None],
+    );
+    check(
+        "only serverAuth",
+        &root.sign(server_for(&[ServerAuth])),
+        [Some(Usage); 2],
+    );
     check("expired", &root.sign(expired(server())), [Some(Expired); 2]);
-    check("another CA", &TestCertificate::root("other").sign(server()), [Some(OtherCa); 2]);
+    check(
+        "another CA",
+        &TestCertificate::root("other").sign(server()),
+        [Some(OtherCa); 2],
+    );
 }
 
 #[test]
@@ -326,7 +558,10 @@ fn a_cross_signature_from_the_future_locks_no_agent_out() {
     let life = Duration::from_hours(1);
     let root = built_in::new_root(uuid::Uuid::nil(), life).unwrap();
     let (_, signing_request) = built_in::new_key().unwrap();
-    let request = CertificateRequest { signing_request, ..CertificateRequest::default() };
+    let request = CertificateRequest {
+        signing_request,
+        ..CertificateRequest::default()
+    };
     let pem = built_in::sign(&root, &request, life).unwrap();
     let leaf = der_of(&pem);
 
@@ -348,5 +583,8 @@ fn a_cross_signature_from_the_future_locks_no_agent_out() {
     let admit = |now| tls.admit(Some(&chain[..]), Purpose::Requests, now, &roots);
     assert!(matches!(admit(UnixTime::now()), Ok(PeerRole::Node(_))));
     let later = Duration::from_secs(UnixTime::now().as_secs()) + 2 * life;
-    assert_eq!(admit(UnixTime::since_unix_epoch(later)), Err(TlsFault::Expired));
+    assert_eq!(
+        admit(UnixTime::since_unix_epoch(later)),
+        Err(TlsFault::Expired)
+    );
 }

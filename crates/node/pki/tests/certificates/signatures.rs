@@ -19,18 +19,56 @@ impl Statement for OtherKind {
 fn a_note_counts_only_as_a_trusted_root_has_signed_it() {
     let [old, active, foreign] = [(); 3].map(|()| new_root(Uuid::nil(), HOUR).unwrap());
     let keys = ServerKeys::of([&old, &active].into_iter());
-    let note = Note { certificate: [1; 32], until_ms: 1000, is_checked: false };
+    let note = Note {
+        certificate: [1; 32],
+        until_ms: 1000,
+        is_checked: false,
+    };
     let signature = sign(&active, &note).unwrap();
     let check = |case: &str, note: &Note, signature: &[u8], expected: bool| {
         assert_eq!(keys.have_signed(note, signature), expected, "{case}");
     };
     check("the active root", &note, &signature, true);
     check("an older root", &note, &sign(&old, &note).unwrap(), true);
-    check("a foreign root", &note, &sign(&foreign, &note).unwrap(), false);
+    check(
+        "a foreign root",
+        &note,
+        &sign(&foreign, &note).unwrap(),
+        false,
+    );
     check("no signature", &note, &[], false);
-    check("another certificate", &Note { certificate: [2; 32], ..note }, &signature, false);
-    check("a later end", &Note { until_ms: 1001, ..note }, &signature, false);
-    check("more permissions", &Note { is_checked: true, ..note }, &signature, false);
-    check("another kind", &note, &sign(&active, &OtherKind(note.clone())).unwrap(), false);
+    check(
+        "another certificate",
+        &Note {
+            certificate: [2; 32],
+            ..note
+        },
+        &signature,
+        false,
+    );
+    check(
+        "a later end",
+        &Note {
+            until_ms: 1001,
+            ..note
+        },
+        &signature,
+        false,
+    );
+    check(
+        "more permissions",
+        &Note {
+            is_checked: true,
+            ..note
+        },
+        &signature,
+        false,
+    );
+    check(
+        "another kind",
+        &note,
+        &sign(&active, &OtherKind(note.clone())).unwrap(),
+        false,
+    );
     assert!(!ServerKeys::default().have_signed(&note, &signature));
 }

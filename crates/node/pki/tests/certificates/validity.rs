@@ -16,7 +16,9 @@ fn validity(issuer: &str, start_s: i64) -> Validity {
 
 /// Offers a certificate to an agent that has one, and returns the start of the chosen one.
 fn offer(early: &mut EarlyCertificate<i64>, issuer: &str, [start_s, now_s]: [i64; 2]) -> i64 {
-    early.choose(start_s, validity(issuer, start_s), now_s, true).unwrap_or(REFUSED)
+    early
+        .choose(start_s, validity(issuer, start_s), now_s, true)
+        .unwrap_or(REFUSED)
 }
 
 const REFUSED: i64 = -1;
@@ -47,16 +49,29 @@ fn a_certificate_is_valid_only_once_its_signer_is() {
             not_after_s: 9000,
             uris: Vec::new(),
         };
-        assert_eq!(validity("a", 1000).below(&signer).contains(now_s), expected, "{case}");
+        assert_eq!(
+            validity("a", 1000).below(&signer).contains(now_s),
+            expected,
+            "{case}"
+        );
     }
 }
 
 #[test]
 fn a_certificate_with_the_wrong_date_is_better_than_none() {
     let mut early = EarlyCertificate::default();
-    assert_eq!(early.choose("expired", validity("a", 100), 1000, false), Ok("expired"));
-    assert_eq!(early.choose("early", validity("a", 1020), 1000, false), Ok("early"));
-    assert_eq!(early.choose("later", validity("a", 1040), 1020, false), Ok("early"));
+    assert_eq!(
+        early.choose("expired", validity("a", 100), 1000, false),
+        Ok("expired")
+    );
+    assert_eq!(
+        early.choose("early", validity("a", 1020), 1000, false),
+        Ok("early")
+    );
+    assert_eq!(
+        early.choose("later", validity("a", 1040), 1020, false),
+        Ok("early")
+    );
 }
 
 #[test]

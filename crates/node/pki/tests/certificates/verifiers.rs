@@ -16,7 +16,10 @@ use super::{
 };
 
 fn client_verifier(root: &TestCertificate) -> ClientVerifier {
-    ClientVerifier::new(root.as_roots(), provider().signature_verification_algorithms)
+    ClientVerifier::new(
+        root.as_roots(),
+        provider().signature_verification_algorithms,
+    )
 }
 
 #[test]
@@ -26,25 +29,49 @@ fn a_client_of_https_needs_a_client_certificate_from_the_ca() {
     let check = |case: &str, chain: &[&TestCertificate], expected: Result<(), TlsFault>| {
         let chain = der_chain(chain);
         let verified = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
-        let found = verified.map(|_| ()).map_err(|error| TlsFault::of(&error).unwrap());
+        let found = verified
+            .map(|_| ())
+            .map_err(|error| TlsFault::of(&error).unwrap());
         assert_eq!(found, expected, "{case}");
     };
     let middle = root.sign(ca("middle"));
     check("any name", &[&root.sign(leaf(&["web.example"]))], Ok(()));
     check("a client agent", &[&root.sign(leaf(&[AGENT_ID]))], Ok(()));
-    check("only clientAuth", &[&root.sign(server_for(&[ClientAuth]))], Ok(()));
-    check("an intermediate", &[&middle.sign(server()), &middle], Ok(()));
-    check("only serverAuth", &[&root.sign(server_for(&[ServerAuth]))], Err(Usage));
+    check(
+        "only clientAuth",
+        &[&root.sign(server_for(&[ClientAuth]))],
+        Ok(()),
+    );
+    check(
+        "an intermediate",
+        &[&middle.sign(server()), &middle],
+        Ok(()),
+    );
+    check(
+        "only serverAuth",
+        &[&root.sign(server_for(&[ServerAuth]))],
+        Err(Usage),
+    );
     check("expired", &[&root.sign(expired(server()))], Err(Expired));
-    check("another CA", &[&TestCertificate::root("other").sign(server())], Err(OtherCa));
-    check("a service", &[&root.sign(leaf(&[SERVICE_ID]))], Err(Unusable));
+    check(
+        "another CA",
+        &[&TestCertificate::root("other").sign(server())],
+        Err(OtherCa),
+    );
+    check(
+        "a service",
+        &[&root.sign(leaf(&[SERVICE_ID]))],
+        Err(Unusable),
+    );
 }
 
 #[test]
 fn a_client_certificate_is_required_unless_that_is_turned_off() {
     let root = TestCertificate::root("root");
-    let (required, optional) =
-        (client_verifier(&root), client_verifier(&root).with_required(false));
+    let (required, optional) = (
+        client_verifier(&root),
+        client_verifier(&root).with_required(false),
+    );
     assert!(required.client_auth_mandatory());
     assert!(!optional.client_auth_mandatory());
     assert!(required.is_like(&client_verifier(&root)));
@@ -71,7 +98,12 @@ fn a_function_decides_first_and_then_optionally_the_host_name() {
         ("its name", &by_name, "db.example", true),
         ("another name", &by_name, "other.example", false),
         ("one label for a wildcard", &by_name, "a.web.example", true),
-        ("two labels for a wildcard", &by_name, "a.b.web.example", false),
+        (
+            "two labels for a wildcard",
+            &by_name,
+            "a.b.web.example",
+            false,
+        ),
         ("an address", &by_name, "192.0.2.1", true),
         ("its name, but refused", &refusing, "db.example", false),
         ("an address, but refused", &refusing, "192.0.2.1", false),
@@ -81,6 +113,14 @@ fn a_function_decides_first_and_then_optionally_the_host_name() {
         assert_eq!(verified.is_ok(), expected, "{case}");
     }
     assert!(any_name.client_auth_mandatory());
-    assert!(any_name.verify_client_cert(&shown, &[], UnixTime::now()).is_ok());
-    assert!(refusing.verify_client_cert(&shown, &[], UnixTime::now()).is_err());
+    assert!(
+        any_name
+            .verify_client_cert(&shown, &[], UnixTime::now())
+            .is_ok()
+    );
+    assert!(
+        refusing
+            .verify_client_cert(&shown, &[], UnixTime::now())
+            .is_err()
+    );
 }

@@ -66,7 +66,11 @@ impl ConsulProtocol {
     }
 
     pub fn purpose(self) -> Purpose {
-        if self == ConsulProtocol::AutoEncrypt { Purpose::Certificate } else { Purpose::Requests }
+        if self == ConsulProtocol::AutoEncrypt {
+            Purpose::Certificate
+        } else {
+            Purpose::Requests
+        }
     }
 }
 
@@ -84,7 +88,10 @@ pub(super) async fn accept(
         Some(protocol) => protocol,
         None if byte == RAFT => return Err(refuse(WANTS_RAFT)),
         None => {
-            return Err(io::Error::new(ErrorKind::InvalidData, format!("unknown protocol {byte}")));
+            return Err(io::Error::new(
+                ErrorKind::InvalidData,
+                format!("unknown protocol {byte}"),
+            ));
         }
     };
     let connections = access.consul_agents.get().ok_or_else(|| refuse(IS_OFF))?;
@@ -93,7 +100,11 @@ pub(super) async fn accept(
     let role =
         role.map_err(|fault| refuse(&fault.explain("the agent", &tls.settings.server_name)))?;
     let session = Session::new(&stream, changes, Some((protocol.purpose(), role)));
-    let passed = connections.try_send(ConsulConnection { stream, protocol, session });
+    let passed = connections.try_send(ConsulConnection {
+        stream,
+        protocol,
+        session,
+    });
     passed.map_err(|_| {
         io::Error::other("too many Consul agents are waiting, or this server is stopping")
     })
@@ -101,6 +112,10 @@ pub(super) async fn accept(
 
 /// The name of the Consul agent at an address, for the log.
 pub fn consul_node_at(members: &Members, address: IpAddr) -> Option<String> {
-    let mut found = members.values().filter(|member| member.address.ip().to_canonical() == address);
-    found.find(|member| is_consul(member)).map(|member| member.name.to_string())
+    let mut found = members
+        .values()
+        .filter(|member| member.address.ip().to_canonical() == address);
+    found
+        .find(|member| is_consul(member))
+        .map(|member| member.name.to_string())
 }

@@ -156,7 +156,11 @@ impl PortAccess {
             consul_agents: OnceLock::new(),
             on_uncertified: OnceLock::new(),
             datacenter: datacenter.to_owned(),
-            pool: Mutex::new(Pool { members, old: Arc::default(), read_at: None }),
+            pool: Mutex::new(Pool {
+                members,
+                old: Arc::default(),
+                read_at: None,
+            }),
             reported: Mutex::default(),
             snapshot_readers: Mutex::default(),
         })
@@ -181,14 +185,21 @@ impl PortAccess {
         datacenter: &str,
         address: impl ToSocketAddrs + Copy,
     ) -> io::Result<OpenConnection> {
-        let users = || self.wan_key_users.lock().unwrap_or_else(PoisonError::into_inner);
+        let users = || {
+            self.wan_key_users
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
         let (first, second) = match users().contains(datacenter) {
             true => (WITH_WAN_KEY, CLIENT_AGENTS),
             false => (CLIENT_AGENTS, WITH_WAN_KEY),
         };
         match self.open(Some(datacenter), address, first).await {
             Err(error) if OtherKey::is_cause_of(&error) => {
-                let open = self.open(Some(datacenter), address, second).await.or(Err(error))?;
+                let open = self
+                    .open(Some(datacenter), address, second)
+                    .await
+                    .or(Err(error))?;
                 if second == CLIENT_AGENTS {
                     users().remove(datacenter);
                 } else if users().insert(datacenter.to_owned()) {
@@ -210,10 +221,17 @@ impl PortAccess {
         let tls = changes.borrow_and_update().clone();
         if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
             // The sender exists as long as the settings.
-            let _ = tls.settings.own.0.subscribe().wait_for(Option::is_some).await;
+            let _ = tls
+                .settings
+                .own
+                .0
+                .subscribe()
+                .wait_for(Option::is_some)
+                .await;
         }
         let socket = connect(address).await?;
-        self.handshake(socket, &tls, changes, datacenter, purpose).await
+        self.handshake(socket, &tls, changes, datacenter, purpose)
+            .await
     }
 
     fn handshake<'a>(
@@ -231,7 +249,12 @@ impl PortAccess {
                 let is_proven = self.prove(tls, &mut stream, purpose).await?;
                 let mut session = Session::new(&stream, changes.clone(), None);
                 session.datacenter = datacenter.map(str::to_owned);
-                Ok(OpenConnection { stream, purpose, is_proven, session })
+                Ok(OpenConnection {
+                    stream,
+                    purpose,
+                    is_proven,
+                    session,
+                })
             };
             if tls.settings.roots.is_empty() && !needs_tls {
                 return open(Stream::Plain(socket)).await;
@@ -272,10 +295,16 @@ impl PortAccess {
     async fn prove(&self, tls: &PortTls, stream: &mut Stream, purpose: u8) -> io::Result<bool> {
         let address = stream.socket().peer_addr()?;
         if self.old_agents().has_server_at(&address) {
-            return frame::write(stream, &[PROTOCOL, purpose]).await.map(|()| false);
+            return frame::write(stream, &[PROTOCOL, purpose])
+                .await
+                .map(|()| false);
         }
         let dialler: [u8; NUMBER_BYTES] = random_bytes();
-        frame::write(stream, &[&[PROTOCOL, PROOFS, purpose][..], &dialler].concat()).await?;
+        frame::write(
+            stream,
+            &[&[PROTOCOL, PROOFS, purpose][..], &dialler].concat(),
+        )
+        .await?;
         let acceptor = read_number(stream).await?;
         if let Some(&[fault]) = acceptor.strip_prefix(REFUSED) {
             self.certificate_refused.notify_one();
@@ -283,11 +312,24 @@ impl PortAccess {
             return Err(self.report(address.ip(), "a server refuses this agent", &why));
         }
         let proof = read_number(stream).await?;
-        let own_claim = Claim { purpose, is_dialler: true, dialler, acceptor };
+        let own_claim = Claim {
+            purpose,
+            is_dialler: true,
+            dialler,
+            acceptor,
+        };
         let own_proof = own_claim.prove(&self.keys_for(purpose));
         // Also with another key, so that the server can report it too.
         frame::write(stream, own_proof.as_ref()).await?;
-        self.verify(&Claim { is_dialler: false, ..own_claim }, &proof, address.ip()).map(|()| true)
+        self.verify(
+            &Claim {
+                is_dialler: false,
+                ..own_claim
+            },
+            &proof,
+            address.ip(),
+        )
+        .map(|()| true)
     }
 
     /// Admits Consul's agents from now on, and returns their connections.
@@ -304,12 +346,17 @@ impl PortAccess {
     /// If the connection fails or has another protocol, or the other agent may not use the port.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Option<OpenConnection>> {
         let peer = socket.peer_addr()?.ip().to_canonical();
-        let ends = Ends { peer, own: socket.local_addr()?.ip() };
+        let ends = Ends {
+            peer,
+            own: socket.local_addr()?.ip(),
+        };
         let mut changes = self.tls.clone();
         let tls = changes.borrow_and_update().clone();
         let (mut stream, protocol) = self.accept_tls(&tls, socket, peer).await?;
         if protocol != PROTOCOL {
-            return consul::accept(self, &tls, changes, stream, protocol).await.map(|()| None);
+            return consul::accept(self, &tls, changes, stream, protocol)
+                .await
+                .map(|()| None);
         }
         let (purpose, dialler) = read_purpose(&mut stream).await?;
         let wish = match purpose {
@@ -328,17 +375,38 @@ impl PortAccess {
         };
         match dialler {
             Some(dialler) => {
-                let claim = Claim { purpose, is_dialler: false, dialler, acceptor: random_bytes() };
+                let claim = Claim {
+                    purpose,
+                    is_dialler: false,
+                    dialler,
+                    acceptor: random_bytes(),
+                };
                 let proof = claim.prove(&self.keys_for(purpose));
                 frame::write(&mut stream, &[&claim.acceptor[..], proof.as_ref()].concat()).await?;
                 let proof = read_number(&mut stream).await?;
-                self.verify(&Claim { is_dialler: true, ..claim }, &proof, ends.peer)?;
+                self.verify(
+                    &Claim {
+                        is_dialler: true,
+                        ..claim
+                    },
+                    &proof,
+                    ends.peer,
+                )?;
             }
             None => self.admit_old(purpose, ends)?,
         }
-        let purpose = if purpose == WITH_WAN_KEY { CLIENT_AGENTS } else { purpose };
+        let purpose = if purpose == WITH_WAN_KEY {
+            CLIENT_AGENTS
+        } else {
+            purpose
+        };
         let session = Session::new(&stream, changes, Some((wish, role)));
-        Ok(Some(OpenConnection { stream, purpose, is_proven: dialler.is_some(), session }))
+        Ok(Some(OpenConnection {
+            stream,
+            purpose,
+            is_proven: dialler.is_some(),
+            session,
+        }))
     }
 
     fn admit(&self, tls: &PortTls, stream: &Stream, wish: Purpose) -> Result<PeerRole, TlsFault> {
@@ -362,24 +430,42 @@ impl PortAccess {
                 socket.read_u8().await?;
             }
             [TLS_HANDSHAKE] => {}
-            _ => return socket.read_u8().await.map(|byte| (Stream::Plain(socket), byte)),
+            _ => {
+                return socket
+                    .read_u8()
+                    .await
+                    .map(|byte| (Stream::Plain(socket), byte));
+            }
         }
         let error = match TlsAcceptor::from(tls.acceptor.clone()).accept(socket).await {
             Ok(mut stream) => {
                 let is_named = first == [consul::AUTO_ENCRYPT];
-                let byte = if is_named { consul::AUTO_ENCRYPT } else { stream.read_u8().await? };
+                let byte = if is_named {
+                    consul::AUTO_ENCRYPT
+                } else {
+                    stream.read_u8().await?
+                };
                 return Ok((Stream::Tls(Box::new(stream.into())), byte));
             }
             Err(error) => error,
         };
         let lacks_own = tls.settings.own.0.borrow().is_none();
-        let fault = lacks_own.then_some(TlsFault::NoCertificate).or_else(|| fault_of(&error));
+        let fault = lacks_own
+            .then_some(TlsFault::NoCertificate)
+            .or_else(|| fault_of(&error));
         // rustls also refuses a certificate of the peer that it cannot read.
-        let is_of_peer = matches!(rustls_error(&error), Some(rustls::Error::InvalidCertificate(_)));
+        let is_of_peer = matches!(
+            rustls_error(&error),
+            Some(rustls::Error::InvalidCertificate(_))
+        );
         if is_of_peer {
             self.note_uncertified(peer);
         }
-        let who = if is_of_peer { "the agent" } else { "this server" };
+        let who = if is_of_peer {
+            "the agent"
+        } else {
+            "this server"
+        };
         let why = fault.ok_or(error)?.explain(who, &tls.settings.server_name);
         Err(self.report(peer, "cannot use TLS with an agent", &why))
     }
@@ -409,13 +495,20 @@ impl PortAccess {
     /// A WAN pool without a key must not open the port of a datacenter that has one.
     fn keys_for(&self, purpose: u8) -> watch::Ref<'_, Keyring> {
         let wan = self.wan_keyring.get().filter(|_| purpose == WITH_WAN_KEY);
-        let wan = wan.map(watch::Receiver::borrow).filter(|keys| !keys.accepts_plain_text());
+        let wan = wan
+            .map(watch::Receiver::borrow)
+            .filter(|keys| !keys.accepts_plain_text());
         wan.unwrap_or_else(|| self.keyring.borrow())
     }
 
     /// Logs a refusal, but not each time. Returns its error.
     fn report(&self, address: IpAddr, what: &str, why: &str) -> io::Error {
-        if self.reported.lock().unwrap_or_else(PoisonError::into_inner).claim_report(address, why) {
+        if self
+            .reported
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .claim_report(address, why)
+        {
             let pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
             let node = consul_node_at(&pool.members.borrow(), address);
             tracing::warn!(node, %address, "{what}: {why}");
@@ -441,7 +534,9 @@ impl PortAccess {
     }
 
     pub fn snapshot_readers(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.snapshot_readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.snapshot_readers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn old_agents(&self) -> Arc<OldAgents> {

@@ -24,7 +24,10 @@ pub(super) struct Claim {
 
 impl Claim {
     pub fn prove(&self, keyring: &Keyring) -> hmac::Tag {
-        hmac::sign(&derived(keyring.outgoing().map_or(&[], GossipKey::bytes)), &self.bytes())
+        hmac::sign(
+            &derived(keyring.outgoing().map_or(&[], GossipKey::bytes)),
+            &self.bytes(),
+        )
     }
 
     pub fn is_proven(&self, keyring: &Keyring, proof: &[u8]) -> bool {
@@ -41,7 +44,10 @@ impl Claim {
 
 fn derived(gossip_key: &[u8]) -> hmac::Key {
     let gossip_key = hmac::Key::new(hmac::HMAC_SHA256, gossip_key);
-    hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&gossip_key, KEY_LABEL).as_ref())
+    hmac::Key::new(
+        hmac::HMAC_SHA256,
+        hmac::sign(&gossip_key, KEY_LABEL).as_ref(),
+    )
 }
 
 #[cfg(test)]
@@ -53,14 +59,30 @@ mod tests {
     #[test]
     fn a_proof_is_valid_for_one_connection_and_one_purpose() {
         let keyring = GossipKey::new(b"0123456789abcdef").into();
-        let claim =
-            Claim { purpose: 3, is_dialler: true, dialler: random_bytes(), acceptor: [7; 32] };
+        let claim = Claim {
+            purpose: 3,
+            is_dialler: true,
+            dialler: random_bytes(),
+            acceptor: [7; 32],
+        };
         let proof = claim.prove(&keyring);
         let is_valid = |claim: Claim| claim.is_proven(&keyring, proof.as_ref());
         assert!(is_valid(claim));
-        assert!(!is_valid(Claim { purpose: 4, ..claim }));
-        assert!(!is_valid(Claim { is_dialler: false, ..claim }));
-        assert!(!is_valid(Claim { dialler: random_bytes(), ..claim }));
-        assert!(!is_valid(Claim { acceptor: random_bytes(), ..claim }));
+        assert!(!is_valid(Claim {
+            purpose: 4,
+            ..claim
+        }));
+        assert!(!is_valid(Claim {
+            is_dialler: false,
+            ..claim
+        }));
+        assert!(!is_valid(Claim {
+            dialler: random_bytes(),
+            ..claim
+        }));
+        assert!(!is_valid(Claim {
+            acceptor: random_bytes(),
+            ..claim
+        }));
     }
 }

@@ -32,7 +32,13 @@ impl Session {
         admitted: Option<(Purpose, PeerRole)>,
     ) -> Session {
         let chain = stream.certificates().map(<[_]>::to_vec);
-        Session { admitted, datacenter: None, chain, began_at: UnixTime::now(), settings }
+        Session {
+            admitted,
+            datacenter: None,
+            chain,
+            began_at: UnixTime::now(),
+            settings,
+        }
     }
 
     /// Runs the work of the connection until it ends, or the settings forbid the connection.
@@ -51,7 +57,10 @@ impl Session {
     /// Returns once the settings do not allow the connection any more.
     pub async fn forbidden(mut self) -> io::Error {
         while self.settings.changed().await.is_ok() {
-            let (tls, chain) = (self.settings.borrow_and_update().clone(), self.chain.as_deref());
+            let (tls, chain) = (
+                self.settings.borrow_and_update().clone(),
+                self.chain.as_deref(),
+            );
             let is_allowed = match &self.admitted {
                 None => tls.trusts(chain, self.datacenter.as_deref(), self.began_at),
                 Some((_, PeerRole::Node(_))) => true,

@@ -14,7 +14,10 @@ use super::*;
 const SERVER: &str = "server.dc1.consul";
 
 fn access(key: &[u8], members: Members) -> Arc<PortAccess> {
-    let (keyring, tls) = (watch::channel(GossipKey::new(key).into()).1, watch::Sender::default());
+    let (keyring, tls) = (
+        watch::channel(GossipKey::new(key).into()).1,
+        watch::Sender::default(),
+    );
     PortAccess::new(keyring, tls.subscribe(), watch::channel(members).1, "dc1")
 }
 
@@ -30,7 +33,10 @@ fn with_tls(settings: PortTlsSettings) -> Arc<PortAccess> {
 /// Without a key. In the pool are agents of the first version: a client agent, a server, and
 /// servers at these addresses.
 fn access_with_old(servers: &[SocketAddr]) -> Arc<PortAccess> {
-    access(b"", old_pool(SocketAddr::from(([10, 0, 0, 9], 8300)), servers))
+    access(
+        b"",
+        old_pool(SocketAddr::from(([10, 0, 0, 9], 8300)), servers),
+    )
 }
 
 /// Begins a connection, and returns the result at both ends. A dialler may try twice.
@@ -64,11 +70,18 @@ async fn connect(
 async fn expect(dialler: PortTlsSettings, acceptor: PortTlsSettings, purpose: u8, expected: &str) {
     for end in connect(&with_tls(dialler), &with_tls(acceptor), purpose).await {
         let kind = |open: OpenConnection| {
-            if open.stream.certificates().is_some() { "TLS" } else { "plain" }
+            if open.stream.certificates().is_some() {
+                "TLS"
+            } else {
+                "plain"
+            }
         };
         match end.map(kind) {
             Ok(kind) => assert_eq!(kind, expected, "purpose {purpose}"),
-            Err(why) => assert!(expected.len() > 5 && why.to_string().contains(expected), "{why}"),
+            Err(why) => assert!(
+                expected.len() > 5 && why.to_string().contains(expected),
+                "{why}"
+            ),
         }
     }
 }
@@ -77,11 +90,21 @@ async fn expect(dialler: PortTlsSettings, acceptor: PortTlsSettings, purpose: u8
 async fn the_certificate_decides_which_connections_a_peer_may_open() {
     let (ca, other) = (TestCa::new(), TestCa::new());
     let (server, client) = (|| ca.strict(SERVER), || ca.strict("client.dc1.consul"));
-    let foreign = || PortTlsSettings { own: other.sign(SERVER, DAY), ..server() };
-    let none = || PortTlsSettings { own: Arc::default(), ..server() };
+    let foreign = || PortTlsSettings {
+        own: other.sign(SERVER, DAY),
+        ..server()
+    };
+    let none = || PortTlsSettings {
+        own: Arc::default(),
+        ..server()
+    };
     let command = "`tribune tls cert create -server -dc=dc1 -domain=consul`";
     for purpose in [1, 2, 3, CLIENT_AGENTS] {
-        let of_others = if purpose == CLIENT_AGENTS { "TLS" } else { command };
+        let of_others = if purpose == CLIENT_AGENTS {
+            "TLS"
+        } else {
+            command
+        };
         expect(server(), server(), purpose, "TLS").await;
         expect(client(), server(), purpose, of_others).await;
         expect(ca.strict("server.dc2.consul"), server(), purpose, of_others).await;
@@ -89,22 +112,49 @@ async fn the_certificate_decides_which_connections_a_peer_may_open() {
         expect(none(), server(), purpose, "has no certificate").await;
         expect(PortTlsSettings::default(), server(), purpose, "has no TLS").await;
         expect(server(), foreign(), purpose, "unknown CA").await;
-        expect(server(), client(), purpose, "lacks the name server.dc1.consul").await;
-        expect(server(), PortTlsSettings::default(), purpose, "has no certificate").await;
+        expect(
+            server(),
+            client(),
+            purpose,
+            "lacks the name server.dc1.consul",
+        )
+        .await;
+        expect(
+            server(),
+            PortTlsSettings::default(),
+            purpose,
+            "has no certificate",
+        )
+        .await;
     }
-    let signing = || PortTlsSettings { has_auto_encrypt: true, ..server() };
+    let signing = || PortTlsSettings {
+        has_auto_encrypt: true,
+        ..server()
+    };
     expect(none(), signing(), CERTIFICATES, "TLS").await;
     expect(none(), signing(), CLIENT_AGENTS, "has no certificate").await;
     expect(none(), server(), CERTIFICATES, "auto_encrypt.allow_tls").await;
-    expect(PortTlsSettings::default(), signing(), CERTIFICATES, "has no TLS").await;
+    expect(
+        PortTlsSettings::default(),
+        signing(),
+        CERTIFICATES,
+        "has no TLS",
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn each_setting_counts_alone() {
     let (ca, plain) = (TestCa::new(), PortTlsSettings::default);
     let (server, web) = (|| ca.lax(SERVER), || ca.lax("web.example"));
-    let outgoing = || PortTlsSettings { verifies_outgoing: true, ..web() };
-    let incoming = || PortTlsSettings { verifies_incoming: true, ..server() };
+    let outgoing = || PortTlsSettings {
+        verifies_outgoing: true,
+        ..web()
+    };
+    let incoming = || PortTlsSettings {
+        verifies_incoming: true,
+        ..server()
+    };
     expect(server(), server(), 1, "TLS").await;
     expect(plain(), server(), 1, "plain").await;
     expect(server(), plain(), 1, "plain").await;
@@ -114,10 +164,16 @@ async fn each_setting_counts_alone() {
     expect(outgoing(), plain(), CLIENT_AGENTS, "has no certificate").await;
     expect(server(), incoming(), 1, "TLS").await;
     expect(plain(), incoming(), CLIENT_AGENTS, "has no TLS").await;
-    let named = || PortTlsSettings { verifies_server_name: true, ..server() };
+    let named = || PortTlsSettings {
+        verifies_server_name: true,
+        ..server()
+    };
     expect(plain(), named(), 1, "has no TLS").await;
     expect(plain(), named(), CLIENT_AGENTS, "plain").await;
-    let only = |versions| PortTlsSettings { versions, ..ca.strict(SERVER) };
+    let only = |versions| PortTlsSettings {
+        versions,
+        ..ca.strict(SERVER)
+    };
     static VERSIONS: [&rustls::SupportedProtocolVersion; 2] =
         [&rustls::version::TLS12, &rustls::version::TLS13];
     expect(only(&VERSIONS[..1]), server(), 1, "TLS").await;
@@ -139,7 +195,10 @@ async fn a_reload_ends_the_connections_that_it_forbids() {
         let open = connect(&access, &access, 1).await;
         settings.send_replace(PortTls::new(after).unwrap().into());
         for end in open {
-            assert_eq!(end.unwrap().session.forbidden().now_or_never().is_some(), ends);
+            assert_eq!(
+                end.unwrap().session.forbidden().now_or_never().is_some(),
+                ends
+            );
         }
     }
 }
@@ -148,13 +207,23 @@ async fn a_reload_ends_the_connections_that_it_forbids() {
 async fn both_ends_refuse_another_key_and_say_so_once() {
     let (log, _guard) = TestLog::start();
     let keys: [&[u8]; 3] = [b"", b"0123456789abcdef", b"fedcba9876543210"];
-    for (one, other) in keys.iter().flat_map(|one| keys.iter().map(move |other| (one, other))) {
+    for (one, other) in keys
+        .iter()
+        .flat_map(|one| keys.iter().map(move |other| (one, other)))
+    {
         let (dialler, acceptor) = (access(one, Members::new()), access(other, Members::new()));
-        let expected = if one == other { Ok(3) } else { Err(ErrorKind::PermissionDenied) };
+        let expected = if one == other {
+            Ok(3)
+        } else {
+            Err(ErrorKind::PermissionDenied)
+        };
         let lines_before = log.with("different gossip key").len();
         for _ in 0..2 {
             for end in connect(&dialler, &acceptor, 3).await {
-                assert_eq!(end.map(|open| open.purpose).map_err(|error| error.kind()), expected);
+                assert_eq!(
+                    end.map(|open| open.purpose).map_err(|error| error.kind()),
+                    expected
+                );
             }
         }
         let lines = log.with("different gossip key").len() - lines_before;
@@ -166,25 +235,39 @@ async fn both_ends_refuse_another_key_and_say_so_once() {
 async fn a_datacenter_that_needs_the_key_of_the_wan_pool_refuses_only_one_connection() {
     let [dialler, acceptor] = [b"0123456789abcdef", b"fedcba9876543210"].map(|key| {
         let access = access(key, Members::new());
-        access.wan_keyring.get_or_init(|| watch::channel(GossipKey::new(&[7; 16]).into()).1);
+        access
+            .wan_keyring
+            .get_or_init(|| watch::channel(GossipKey::new(&[7; 16]).into()).1);
         access
     });
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     for expected in [1, 0, 0] {
         let mut refusals = 0;
         let accept = async {
-            while acceptor.accept(listener.accept().await.unwrap().0).await.is_err() {
+            while acceptor
+                .accept(listener.accept().await.unwrap().0)
+                .await
+                .is_err()
+            {
                 refusals += 1;
             }
         };
-        let dial = async { dialler.dial_in("dc2", listener.local_addr().unwrap()).await.unwrap() };
+        let dial = async {
+            dialler
+                .dial_in("dc2", listener.local_addr().unwrap())
+                .await
+                .unwrap()
+        };
         tokio::join!(dial, accept);
         assert_eq!(refusals, expected);
     }
 }
 
 fn ends(peer: IpAddr) -> Ends {
-    Ends { peer, own: [127, 0, 6, 1].into() }
+    Ends {
+        peer,
+        own: [127, 0, 6, 1].into(),
+    }
 }
 
 #[test]
@@ -192,7 +275,10 @@ fn an_agent_without_a_proof_needs_one_of_its_kind_in_the_pool() {
     let (new, mixed) = (access(b"", Members::new()), access_with_old(&[]));
     for purpose in [1, 2, 3, CLIENT_AGENTS] {
         let ends = ends([127, 0, 0, 1].into());
-        assert_eq!(new.admit_old(purpose, ends).unwrap_err().kind(), ErrorKind::PermissionDenied);
+        assert_eq!(
+            new.admit_old(purpose, ends).unwrap_err().kind(),
+            ErrorKind::PermissionDenied
+        );
         mixed.admit_old(purpose, ends).unwrap();
     }
 }
@@ -213,7 +299,10 @@ fn with_a_key_only_the_addresses_of_old_agents_need_no_proof() {
     assert!(allowed([10, 0, 0, 9], mapped.into()));
     assert!(!allowed([10, 0, 0, 9], [10, 0, 0, 8].into()));
     assert_eq!(log.with("earlier version, upgrade it").len(), 1);
-    assert!(!allowed([10, 0, 0, 9], [127, 0, 0, 1].into()), "it is not on this machine");
+    assert!(
+        !allowed([10, 0, 0, 9], [127, 0, 0, 1].into()),
+        "it is not on this machine"
+    );
     // An agent of this machine may dial from either of these.
     assert!(allowed([127, 0, 6, 2], [127, 0, 0, 1].into()));
     assert!(allowed([127, 0, 6, 2], [127, 0, 6, 1].into()));

@@ -98,11 +98,17 @@ pub(super) async fn call(
         ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(settings.name_conflicts())),
         ServerCall::Report(prefix) => {
             let rights = rights.await.ok();
-            Ok(CallOutcome::Report(copies::status::report(server, &prefix, rights.as_ref())))
+            Ok(CallOutcome::Report(copies::status::report(
+                server,
+                &prefix,
+                rights.as_ref(),
+            )))
         }
         ServerCall::WhyDatacenter(name) => {
             rights.await?.require(Resource::Operator.read(""))?;
-            Ok(CallOutcome::Links(Box::pin(links::test_all(&home, &name, &caller)).await))
+            Ok(CallOutcome::Links(
+                Box::pin(links::test_all(&home, &name, &caller)).await,
+            ))
         }
         ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&home, &name).await)),
         ServerCall::RemoveDatacenter(name) => {
@@ -120,12 +126,14 @@ pub(super) async fn call(
         })),
         ServerCall::SendEvent { name, payload } => {
             let of_consul = ConsulEvent::decode(&name, &payload).map(|event| event.name);
-            rights.await?.require(Resource::Event.write(of_consul.unwrap_or(&name)))?;
+            rights
+                .await?
+                .require(Resource::Event.write(of_consul.unwrap_or(&name)))?;
             send_event(settings, name, payload).await
         }
-        ServerCall::Diagnose(audience) => {
-            diagnosis::answer(server, audience, rights.await?).await.map(CallOutcome::Diagnosis)
-        }
+        ServerCall::Diagnose(audience) => diagnosis::answer(server, audience, rights.await?)
+            .await
+            .map(CallOutcome::Diagnosis),
         ServerCall::Mode(change) => mode::call(server, change, caller).await,
         ServerCall::ForceMode(change) => mode::force(server, change, caller).await,
         ServerCall::SignAgent(request) => Box::pin(sign_agent(server, &request, caller)).await,
@@ -137,7 +145,10 @@ pub(super) async fn call(
         ServerCall::Mesh(call) => mesh::call(server, *call, caller, false).await,
         ServerCall::MeshOfPrimary(call) => mesh::call(server, *call, caller, true).await,
         ServerCall::ClusterTrend => {
-            let name = server.view().server(server.profile.raft_id).map(|row| row.name.to_string());
+            let name = server
+                .view()
+                .server(server.profile.raft_id)
+                .map(|row| row.name.to_string());
             let name = name.unwrap_or_else(|| server.profile.rpc_address.clone());
             trends::cluster(trends_of(server), name, &rights.await?)
         }
@@ -226,12 +237,17 @@ async fn remove_datacenter(
 }
 
 async fn save_backup(server: &Server, id: u64) -> CallOutcome {
-    let Some(backups) = &server.profile.calls.backups else { return CallOutcome::Done };
+    let Some(backups) = &server.profile.calls.backups else {
+        return CallOutcome::Done;
+    };
     let (reply, outcome) = oneshot::channel();
     // While the task is busy, the request is dropped and the caller repeats it.
     let _ = backups.try_send((id, server.clone(), reply));
     let outcome = tokio::time::timeout(BACKUP_WAIT, outcome).await;
-    outcome.ok().and_then(Result::ok).unwrap_or(CallOutcome::Pending)
+    outcome
+        .ok()
+        .and_then(Result::ok)
+        .unwrap_or(CallOutcome::Pending)
 }
 
 async fn send_event(
@@ -245,7 +261,9 @@ async fn send_event(
     }
     let pool = settings.lan.as_ref().ok_or(ClusterError::UnknownRequest)?;
     pool.copy_event_for_consul(&name, &payload).await;
-    pool.send_event(name, payload).await.ok_or(ClusterError::Stopping)?;
+    pool.send_event(name, payload)
+        .await
+        .ok_or(ClusterError::Stopping)?;
     Ok(CallOutcome::Done)
 }
 
@@ -261,19 +279,40 @@ async fn change_keys(
     request: &KeyringRequest,
     rights: &Rights,
 ) -> Result<CallOutcome, ClusterError> {
-    let access = if request.action == KeyAction::List { Access::Read } else { Access::Write };
+    let access = if request.action == KeyAction::List {
+        Access::Read
+    } else {
+        Access::Write
+    };
     rights.require(Resource::Keyring.need(access, ""))?;
     let wan = settings.wan_keys.iter().filter(|_| !request.is_local_only);
-    let pools = wan.map(|keys| (true, keys)).chain(settings.lan_keys.iter().map(|it| (false, it)));
-    Ok(CallOutcome::Keyring(keys::carry_out(&Vec::from_iter(pools), request).await))
+    let pools = wan
+        .map(|keys| (true, keys))
+        .chain(settings.lan_keys.iter().map(|it| (false, it)));
+    Ok(CallOutcome::Keyring(
+        keys::carry_out(&Vec::from_iter(pools), request).await,
+    ))
 }
 
 fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Option<CallOutcome> {
-    let life_ms = if is_checked { CHECKED_NOTE_MS } else { OPEN_NOTE_MS };
-    let (note, view) =
-        (Note { certificate, until_ms: wall_ms() + life_ms, is_checked }, server.view());
+    let life_ms = if is_checked {
+        CHECKED_NOTE_MS
+    } else {
+        OPEN_NOTE_MS
+    };
+    let (note, view) = (
+        Note {
+            certificate,
+            until_ms: wall_ms() + life_ms,
+            is_checked,
+        },
+        server.view(),
+    );
     // A server without a leader may not know that a token has lost its permissions.
-    let root = view.connect().active().filter(|_| server.contact().known_leader)?;
+    let root = view
+        .connect()
+        .active()
+        .filter(|_| server.contact().known_leader)?;
     let signature = signatures::sign(root, &note)?;
     let keys = ServerKeys::of(view.connect().roots().iter().map(|root| &**root));
     Some(CallOutcome::KeeperNote(note, signature, keys))
@@ -288,7 +327,10 @@ async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
             .map(|()| CallOutcome::Done)
             .or_else(|why| why.into_outcome());
     }
-    let active = roots.iter().find(|root| root.active).ok_or(ClusterError::NoLeader)?;
+    let active = roots
+        .iter()
+        .find(|root| root.active)
+        .ok_or(ClusterError::NoLeader)?;
     if roots.len() >= ROOTS_MAX {
         return Ok(CallOutcome::Failed(format!(
             "the CA has {ROOTS_MAX} roots: wait until one is removed"
@@ -299,9 +341,14 @@ async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
         Ok(root) => Box::new(root),
         Err(error) => return Ok(CallOutcome::Failed(error.to_string())),
     };
-    let command = Command::Connect(ConnectCommand::Rotate { root, replaces: active.id.clone() });
+    let command = Command::Connect(ConnectCommand::Rotate {
+        root,
+        replaces: active.id.clone(),
+    });
     if let Outcome::Refused(why) = server.propose(command, Write::of_server()).await? {
-        return Ok(CallOutcome::Failed(format!("all servers need this version: {why}")));
+        return Ok(CallOutcome::Failed(format!(
+            "all servers need this version: {why}"
+        )));
     }
     tracing::info!(replaced = active.id, "the built-in CA has a new root");
     Ok(CallOutcome::Done)
@@ -317,7 +364,13 @@ pub(super) async fn sign(
 }
 
 async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<(), AgentRefusal> {
-    let CertificateRequest { node, datacenter, caller, new_node, .. } = request;
+    let CertificateRequest {
+        node,
+        datacenter,
+        caller,
+        new_node,
+        ..
+    } = request;
     let own_datacenter = &server.profile.datacenter;
     if !is_same_datacenter(datacenter, own_datacenter) {
         let why =
@@ -347,11 +400,16 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
 async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, AgentRefusal> {
     let view = server.view();
     mesh::ledger::hold_root(server, &view, LeafKind::Agent).await;
-    let root =
-        view.connect().active().ok_or(AgentRefusal::NotReady("its built-in CA has no root"))?;
+    let root = view
+        .connect()
+        .active()
+        .ok_or(AgentRefusal::NotReady("its built-in CA has no root"))?;
     // After a rotation, the chain lets clients that know only the old root reach the agent.
     let signed = built_in::sign(root, request, server.profile.calls.lifetimes.leaf);
-    Ok(signed.map_err(|why| why.to_string())? + &Trust::of_own_roots(view.connect()).chain.concat())
+    Ok(
+        signed.map_err(|why| why.to_string())?
+            + &Trust::of_own_roots(view.connect()).chain.concat(),
+    )
 }
 
 /// [`sign`] as the outcome of a call, within the CA's rate limit. The certificate has its chain.
@@ -403,7 +461,11 @@ pub fn trends_of(server: &Server) -> &Arc<Trends> {
 }
 
 fn check_is_no_server(server: &Server, node: &str) -> Result<(), AgentRefusal> {
-    if server.view().servers().any(|row| row.name.folded() == NodeName::from(node).folded()) {
+    if server
+        .view()
+        .servers()
+        .any(|row| row.name.folded() == NodeName::from(node).folded())
+    {
         return Err(AgentRefusal::NameOfServer(node.to_owned()));
     }
     Ok(())
@@ -417,7 +479,9 @@ async fn add_node(
     node_id: &str,
 ) -> Result<(), AgentRefusal> {
     let (cluster, datacenter): (&dyn Cluster, _) = (server, server.profile.datacenter.clone());
-    let own = cluster.read(query::acl(AclQuery::OwnToken), Read::of(token)).await;
+    let own = cluster
+        .read(query::acl(AclQuery::OwnToken), Read::of(token))
+        .await;
     let own = own.map_err(|why| {
         not_ready(server, &why).unwrap_or_else(|| format!("auto_encrypt.token: {why}").into())
     })?;
@@ -428,13 +492,21 @@ async fn add_node(
         return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}").into());
     }
     check_is_no_server(server, node)?;
-    let found = cluster.read(query::node(NodeName::from(&**node)), Read::of(&Caller::Server)).await;
+    let found = cluster
+        .read(
+            query::node(NodeName::from(&**node)),
+            Read::of(&Caller::Server),
+        )
+        .await;
     // The leader registers an agent that joins the pool. Only the agent adds metadata.
     let is_new = match &*found.map_err(|why| why.to_string())? {
         None => return Err(AgentRefusal::NotRegistered),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
     };
-    let own_grant = Grant::Node { name: node.clone(), datacenter: datacenter.clone() };
+    let own_grant = Grant::Node {
+        name: node.clone(),
+        datacenter: datacenter.clone(),
+    };
     let mut accessor = node_accessor(node, None);
     // An earlier version has used the accessor of the primary datacenter in all of them.
     let earlier = server.view().acl().get(AclKind::Token, &accessor).cloned();
@@ -445,15 +517,29 @@ async fn add_node(
     }
     let grants = vec![
         own_grant,
-        Grant::Template { template: "builtin/dns".to_owned(), name: None, datacenters: Vec::new() },
+        Grant::Template {
+            template: "builtin/dns".to_owned(),
+            name: None,
+            datacenters: Vec::new(),
+        },
     ];
-    let details =
-        TokenDetails { secret: caller.expose().into(), grants, ..TokenDetails::default() };
+    let details = TokenDetails {
+        secret: caller.expose().into(),
+        grants,
+        ..TokenDetails::default()
+    };
     let description = format!("Agent token of the node {node}");
-    let row = AclRow { description, ..AclRow::new(&accessor, Details::Token(details)) };
+    let row = AclRow {
+        description,
+        ..AclRow::new(&accessor, Details::Token(details))
+    };
     if is_new && is_uuid(node_id) {
         let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
-        match cluster.propose(command, Write::of_server()).await.map_err(|why| why.to_string())? {
+        match cluster
+            .propose(command, Write::of_server())
+            .await
+            .map_err(|why| why.to_string())?
+        {
             Outcome::Acl(_) => {
                 tracing::info!(node, accessor, "created a token for a new node");
                 return Ok(());
@@ -477,5 +563,7 @@ pub fn node_accessor(node: &str, secondary: Option<&str>) -> String {
     let name = format!("tribune {place}node {node}").to_lowercase();
     let hash = digest::digest(&digest::SHA256, name.as_bytes());
     let bytes = hash.as_ref().first_chunk().copied().unwrap_or_default();
-    uuid::Builder::from_custom_bytes(bytes).into_uuid().to_string()
+    uuid::Builder::from_custom_bytes(bytes)
+        .into_uuid()
+        .to_string()
 }

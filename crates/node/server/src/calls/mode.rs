@@ -159,14 +159,23 @@ async fn carry_out(
         api::Mode::Withdrawn => Mode::Withdrawn,
     };
     let command = Command::System(SystemCommand::Mode(mode));
-    let outcome = server.propose(command, Write { caller, ..Write::default() }).await?;
+    let outcome = server
+        .propose(
+            command,
+            Write {
+                caller,
+                ..Write::default()
+            },
+        )
+        .await?;
     if let Outcome::Refused(_) = outcome {
         return Ok(Err(ModeRefusal::EarlierVersion));
     }
     if let Some(pool) = pool.filter(|_| mode != Mode::Standby) {
         await_tags(pool, mode == Mode::Serving).await;
         if mode == Mode::Serving && outcome == Outcome::Flag(true) {
-            pool.send_event(NEW_LEADER_EVENT.to_owned(), pool.name().as_bytes().to_vec()).await;
+            pool.send_event(NEW_LEADER_EVENT.to_owned(), pool.name().as_bytes().to_vec())
+                .await;
         }
     }
     Ok(Ok(()))
@@ -181,10 +190,18 @@ async fn clear_pool(
     let members = pool.watch().borrow().clone();
     let (census, own_servers) = (Census::of(&members, datacenter), servers(&members));
     let stopped = stopped_servers(change, &census, &own_servers)?;
-    let probes = stopped.iter().map(|server| probe(server, change, &own_servers));
-    join_all(probes).await.into_iter().collect::<Result<(), _>>()?;
+    let probes = stopped
+        .iter()
+        .map(|server| probe(server, change, &own_servers));
+    join_all(probes)
+        .await
+        .into_iter()
+        .collect::<Result<(), _>>()?;
     for server in stopped {
-        tracing::info!(server = server.name, "telling all agents that Consul's server has stopped");
+        tracing::info!(
+            server = server.name,
+            "telling all agents that Consul's server has stopped"
+        );
         pool.report_stopped(&server.name).await;
     }
     Ok(())
@@ -198,12 +215,16 @@ fn stopped_servers<'a>(
 ) -> Result<Vec<&'a ConsulServer>, ModeRefusal> {
     let all = census.consul_servers.iter();
     if change.mode != api::Mode::Serving {
-        return Ok(all.filter(|server| is_named(change, &server.name)).collect());
+        return Ok(all
+            .filter(|server| is_named(change, &server.name))
+            .collect());
     }
     if let Some(name) = census.living_servers().find(|name| !is_named(change, name)) {
         return Err(ModeRefusal::NotNamed(name.to_owned()));
     }
-    let unfit = own_servers.iter().find(|server| server.alive && !server.serves_consul_agents);
+    let unfit = own_servers
+        .iter()
+        .find(|server| server.alive && !server.serves_consul_agents);
     match unfit.filter(|_| !census.consul_clients.is_empty()) {
         Some(server) => Err(ModeRefusal::NotServing(server.name.clone())),
         None => Ok(all.collect()),
@@ -211,7 +232,10 @@ fn stopped_servers<'a>(
 }
 
 fn is_named(change: &ModeChange, name: &str) -> bool {
-    change.stopped.iter().any(|named| named.eq_ignore_ascii_case(name))
+    change
+        .stopped
+        .iter()
+        .any(|named| named.eq_ignore_ascii_case(name))
 }
 
 /// Fails if the server may still run. It does not if one of Tribune's has taken over its address.
@@ -221,13 +245,20 @@ async fn probe(
     own_servers: &[ModeServer],
 ) -> Result<(), ModeRefusal> {
     let is_taken = |address: SocketAddr| {
-        own_servers.iter().any(|own| own.alive && own.address == address.to_string())
+        own_servers
+            .iter()
+            .any(|own| own.alive && own.address == address.to_string())
     };
     let error = match server.address {
         None => ErrorKind::AddrNotAvailable,
         Some(address) if is_taken(address) => return Ok(()),
         Some(address) => match connect(address).await {
-            Ok(_) => return Err(ModeRefusal::StillAnswers { name: server.name.clone(), address }),
+            Ok(_) => {
+                return Err(ModeRefusal::StillAnswers {
+                    name: server.name.clone(),
+                    address,
+                });
+            }
             Err(error) => error.kind(),
         },
     };
@@ -254,18 +285,28 @@ async fn await_tags(pool: &PoolHandle, serves: bool) {
         true => server.offered || !server.serves_consul_agents,
         false => !server.offered,
     };
-    let have_all =
-        |members: &Members| servers(members).iter().filter(|server| server.alive).all(has_followed);
+    let have_all = |members: &Members| {
+        servers(members)
+            .iter()
+            .filter(|server| server.alive)
+            .all(has_followed)
+    };
     let mut members = pool.watch();
     drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all)).await);
 }
 
 fn report(server: &Server) -> ModeReport {
     let (row, census) = (server.view().mode_row(), census(server));
-    let duty = Duty { mode: row.map(|row| row.mode), rivals: census.rivals };
+    let duty = Duty {
+        mode: row.map(|row| row.mode),
+        rivals: census.rivals,
+    };
     let consul_server = |server: &ConsulServer| api::ConsulServer {
         name: server.name.clone(),
-        address: server.address.map(|address| address.to_string()).unwrap_or_default(),
+        address: server
+            .address
+            .map(|address| address.to_string())
+            .unwrap_or_default(),
         alive: server.is_alive,
     };
     let view = server.view();
@@ -282,7 +323,13 @@ fn report(server: &Server) -> ModeReport {
         accepts_writes: duty.accepts_writes(),
         has_leader: server.contact().known_leader,
         restored_backup_index: row.and_then(|row| row.restored_backup).map(|index| index.0),
-        servers: server.profile.calls.lan.as_ref().map(listed).unwrap_or_default(),
+        servers: server
+            .profile
+            .calls
+            .lan
+            .as_ref()
+            .map(listed)
+            .unwrap_or_default(),
         consul_servers: census.consul_servers.iter().map(consul_server).collect(),
         consul_clients: census.consul_clients.len() as u64,
         tribune_agents: census.tribune_agents,
@@ -291,7 +338,13 @@ fn report(server: &Server) -> ModeReport {
 
 fn census(server: &Server) -> Census {
     let count = |pool: &PoolHandle| Census::of(&pool.watch().borrow(), &server.profile.datacenter);
-    server.profile.calls.lan.as_ref().map(count).unwrap_or_default()
+    server
+        .profile
+        .calls
+        .lan
+        .as_ref()
+        .map(count)
+        .unwrap_or_default()
 }
 
 /// Leaves out the failed servers that this cluster has removed, or that never had a cluster.
@@ -336,7 +389,11 @@ mod tests {
     use super::*;
 
     fn consul_server(name: &str, is_alive: bool) -> ConsulServer {
-        ConsulServer { name: name.to_owned(), address: None, is_alive }
+        ConsulServer {
+            name: name.to_owned(),
+            address: None,
+            is_alive,
+        }
     }
 
     #[test]
@@ -348,16 +405,33 @@ mod tests {
             ..Census::default()
         };
         for (mode, named, serves_consul_agents, expected) in [
-            (Serving, "b", true, Err(ModeRefusal::NotNamed("a".to_owned()))),
+            (
+                Serving,
+                "b",
+                true,
+                Err(ModeRefusal::NotNamed("a".to_owned())),
+            ),
             (Serving, "A", true, Ok(vec!["a", "b"])),
-            (Serving, "a", false, Err(ModeRefusal::NotServing("s".to_owned()))),
+            (
+                Serving,
+                "a",
+                false,
+                Err(ModeRefusal::NotServing("s".to_owned())),
+            ),
             (Withdrawn, "b", false, Ok(vec!["b"])),
             (Withdrawn, "unknown", false, Ok(vec![])),
         ] {
-            let change = ModeChange { mode, stopped: vec![named.to_owned()] };
+            let change = ModeChange {
+                mode,
+                stopped: vec![named.to_owned()],
+            };
             let name = "s".to_owned();
-            let own =
-                ModeServer { name, alive: true, serves_consul_agents, ..ModeServer::default() };
+            let own = ModeServer {
+                name,
+                alive: true,
+                serves_consul_agents,
+                ..ModeServer::default()
+            };
             let names = stopped_servers(&change, &census, &[own])
                 .map(|servers| Vec::from_iter(servers.iter().map(|server| server.name.as_str())));
             assert_eq!(names, expected, "{change:?}");
@@ -379,7 +453,13 @@ mod tests {
                 tags: Tags::new(&tags.into()).unwrap(),
                 versions: [1, 5, 2, 2, 5, 4],
             };
-            (name, Member { description: description.into(), status })
+            (
+                name,
+                Member {
+                    description: description.into(),
+                    status,
+                },
+            )
         };
         let members = Members::from(
             [
@@ -402,11 +482,24 @@ mod tests {
     async fn a_server_that_accepts_connections_has_not_stopped() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let server = ConsulServer { address: Some(address), ..consul_server("a", true) };
-        let refusal = ModeRefusal::StillAnswers { name: "a".to_owned(), address };
-        let change = ModeChange { mode: api::Mode::Serving, stopped: vec!["a".to_owned()] };
+        let server = ConsulServer {
+            address: Some(address),
+            ..consul_server("a", true)
+        };
+        let refusal = ModeRefusal::StillAnswers {
+            name: "a".to_owned(),
+            address,
+        };
+        let change = ModeChange {
+            mode: api::Mode::Serving,
+            stopped: vec!["a".to_owned()],
+        };
         assert_eq!(probe(&server, &change, &[]).await, Err(refusal));
-        let own = ModeServer { address: address.to_string(), alive: true, ..ModeServer::default() };
+        let own = ModeServer {
+            address: address.to_string(),
+            alive: true,
+            ..ModeServer::default()
+        };
         assert_eq!(probe(&server, &change, &[own]).await, Ok(()));
     }
 
@@ -419,8 +512,15 @@ mod tests {
             (ErrorKind::HostUnreachable, "b", unreachable()),
             (ErrorKind::TimedOut, "a", Ok(())),
         ] {
-            let change = ModeChange { mode: api::Mode::Serving, stopped: vec![named.to_owned()] };
-            assert_eq!(require_stopped("a", error, &change), expected, "{error} {named}");
+            let change = ModeChange {
+                mode: api::Mode::Serving,
+                stopped: vec![named.to_owned()],
+            };
+            assert_eq!(
+                require_stopped("a", error, &change),
+                expected,
+                "{error} {named}"
+            );
         }
     }
 }

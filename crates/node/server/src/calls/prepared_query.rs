@@ -94,8 +94,17 @@ async fn execute(
     purpose: Purpose,
 ) -> Result<Result<(Execution, Dependencies), PreparedError>, ClusterError> {
     let (home, datacenter) = (server.cluster, server.datacenter.to_owned());
-    let own = Read { consistency, source: Source::Agent, ..Read::of(&Caller::Server) };
-    let rows = home.read(query::prepared(PreparedRead::Resolve(request.name.clone())), own).await?;
+    let own = Read {
+        consistency,
+        source: Source::Agent,
+        ..Read::of(&Caller::Server)
+    };
+    let rows = home
+        .read(
+            query::prepared(PreparedRead::Resolve(request.name.clone())),
+            own,
+        )
+        .await?;
     let mut query = match &*rows {
         Ok(rows) => rows.first().map(PreparedRow::query).unwrap_or_default(),
         Err(why) => return Ok(Err(why.clone())),
@@ -107,9 +116,18 @@ async fn execute(
     }
     query.service.connect |= request.connect;
     let caller = Caller::from(query.token.expose()).or(caller);
-    let (service, read) =
-        (&query.service, Read { consistency, source: Source::Http, ..Read::of(&caller) });
-    let first = QueryTarget { datacenter, service: service.service.clone() };
+    let (service, read) = (
+        &query.service,
+        Read {
+            consistency,
+            source: Source::Http,
+            ..Read::of(&caller)
+        },
+    );
+    let first = QueryTarget {
+        datacenter,
+        service: service.service.clone(),
+    };
     let at_home = candidate(home, &first, service, read.clone(), purpose).await?;
     let mut dependencies = Dependencies {
         definitions: rows.shared().answer().index,
@@ -125,7 +143,9 @@ async fn execute(
     if purpose == Purpose::Lookup {
         found.instances.order_by_cached_key(|_| {
             // A step of Knuth's generator: a system call for each instance would be slow.
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            random = random
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
             random
         });
     }
@@ -144,7 +164,14 @@ async fn execute(
     }
     let contact = home.contact();
     let last_contact_ms = contact.known_leader.then_some(contact.last_contact_ms);
-    Ok(Ok((Execution { dns_ttl: query.dns.ttl, last_contact_ms, ..found }, dependencies)))
+    Ok(Ok((
+        Execution {
+            dns_ttl: query.dns.ttl,
+            last_contact_ms,
+            ..found
+        },
+        dependencies,
+    )))
 }
 
 /// Runs a query in one place.
@@ -155,15 +182,23 @@ async fn candidate(
     read: Read,
     purpose: Purpose,
 ) -> Result<Candidate, ClusterError> {
-    let of_service =
-        ServiceRead { service: target.service.as_str().into(), ..ServiceRead::default() };
-    let wanted = query::instances(ServiceRead { connect: query.connect, ..of_service.clone() });
+    let of_service = ServiceRead {
+        service: target.service.as_str().into(),
+        ..ServiceRead::default()
+    };
+    let wanted = query::instances(ServiceRead {
+        connect: query.connect,
+        ..of_service.clone()
+    });
     let shared = cluster.ask(wanted.query.into(), read.clone()).await?;
     let Body::Catalog(CatalogBody::Instances(all)) = &shared.answer().body else {
         return Err(ClusterError::AnswerTooLong);
     };
-    let instances: Vec<_> =
-        all.iter().filter(|instance| selects(query, instance)).cloned().collect();
+    let instances: Vec<_> = all
+        .iter()
+        .filter(|instance| selects(query, instance))
+        .cloned()
+        .collect();
     let mut rank = FailoverRank::Normal;
     if purpose == Purpose::Upstream {
         let mut behind_proxies = None;
@@ -181,7 +216,11 @@ async fn candidate(
         is_filtered: shared.answer().is_filtered,
         ..Execution::default()
     };
-    Ok(Candidate { found, index: shared.answer().index, rank })
+    Ok(Candidate {
+        found,
+        index: shared.answer().index,
+        rank,
+    })
 }
 
 /// The node from which distances count.
@@ -191,13 +230,20 @@ async fn near(
     query: &ServiceQuery,
     read: &Read,
 ) -> Result<Option<NodeName>, ClusterError> {
-    let near = if request.near.is_empty() { &query.near } else { &request.near };
+    let near = if request.near.is_empty() {
+        &query.near
+    } else {
+        &request.near
+    };
     let is_here = is_same_datacenter(&request.agent_datacenter, server.datacenter);
     Ok(match (near.as_str(), request.client) {
         ("", _) | ("_ip", None) => None,
         ("_agent", _) => is_here.then(|| request.agent.clone()),
         ("_ip", Some(address)) => {
-            let found = server.cluster.read(query::node_at(address), read.clone()).await?;
+            let found = server
+                .cluster
+                .read(query::node_at(address), read.clone())
+                .await?;
             found.as_ref().map(|(node, _)| node.node.clone())
         }
         (node, _) => Some(node.into()),
@@ -214,27 +260,50 @@ async fn fail_over(
     mut best: Candidate,
     dependencies: &mut Dependencies,
 ) -> Execution {
-    let Some(federation) = &server.federation else { return best.found };
+    let Some(federation) = &server.federation else {
+        return best.found;
+    };
     let names = federation.names().await;
     let others = Vec::from_iter(names.iter().skip(1).map(String::as_str));
     let order = failover_order(query, federation.home(), &others);
     let ask = |target: QueryTarget| async move {
         let cluster = federation.cluster(&target.datacenter).await?;
-        let ask =
-            |caller| candidate(&*cluster, &target, query, Read { caller, ..read.clone() }, purpose);
+        let ask = |caller| {
+            candidate(
+                &*cluster,
+                &target,
+                query,
+                Read {
+                    caller,
+                    ..read.clone()
+                },
+                purpose,
+            )
+        };
         or_anonymous(&read.caller, ask).await
     };
     let (mut waiting, mut asked) = (order.into_iter(), FuturesUnordered::new());
-    let (until, targets) = (Instant::now() + FAILOVER_TIME_MAX, &mut dependencies.targets);
+    let (until, targets) = (
+        Instant::now() + FAILOVER_TIME_MAX,
+        &mut dependencies.targets,
+    );
     while !best.ends_failover() && Instant::now() < until {
         if let Some(target) = waiting.next() {
             targets.push((target.clone(), None));
             asked.push(ask(target));
         }
-        let next_at = if waiting.len() == 0 { until } else { Instant::now() + NEXT_AFTER };
+        let next_at = if waiting.len() == 0 {
+            until
+        } else {
+            Instant::now() + NEXT_AFTER
+        };
         match timeout_at(next_at.min(until), asked.next()).await {
             Ok(Some(Ok(answer))) => {
-                let Execution { datacenter, service, .. } = &answer.found;
+                let Execution {
+                    datacenter,
+                    service,
+                    ..
+                } = &answer.found;
                 for (target, index) in targets.iter_mut() {
                     if target.datacenter == *datacenter && target.service == *service {
                         *index = Some(answer.index);
@@ -249,5 +318,8 @@ async fn fail_over(
             Err(_) => {}
         }
     }
-    Execution { failovers: targets.len() - 1, ..best.found }
+    Execution {
+        failovers: targets.len() - 1,
+        ..best.found
+    }
 }

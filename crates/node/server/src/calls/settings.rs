@@ -44,7 +44,10 @@ impl CallSettings {
 
     /// The names of datacenters that several clusters in the WAN pool use.
     pub(crate) fn name_conflicts(&self) -> Vec<NameConflict> {
-        self.wan.as_ref().map(|(pool, _)| pool.name_conflicts()).unwrap_or_default()
+        self.wan
+            .as_ref()
+            .map(|(pool, _)| pool.name_conflicts())
+            .unwrap_or_default()
     }
 }
 

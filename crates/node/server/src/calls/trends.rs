@@ -30,6 +30,13 @@ pub(super) fn service(
     // The history does not say on which nodes the instances were.
     let is_filtered = !rights.allows(Resource::Node.read("").and_below());
     let now = wall_ms() / 1000;
-    let points = if is_filtered { Vec::new() } else { trends.service(name, now) };
-    Ok(CallOutcome::ServiceTrend { trend: ServiceTrend { now, points }, is_filtered })
+    let points = if is_filtered {
+        Vec::new()
+    } else {
+        trends.service(name, now)
+    };
+    Ok(CallOutcome::ServiceTrend {
+        trend: ServiceTrend { now, points },
+        is_filtered,
+    })
 }

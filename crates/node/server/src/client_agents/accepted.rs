@@ -39,14 +39,21 @@ impl ClientConnections {
         let (mut agents, reports) = (JoinSet::new(), Reports::default());
         while let Some(Some(connection)) = shutdown.run_until_cancelled(self.0.recv()).await {
             while agents.try_join_next().is_some() {}
-            let Ok(address) = connection.stream.peer_ip() else { continue };
+            let Ok(address) = connection.stream.peer_ip() else {
+                continue;
+            };
             let place = CountedConnection::of(&open, &connection.first, address, &server);
             let place = place.and_then(|place| match agents.len() < AGENTS_MAX {
                 true => Ok(place),
                 false => Err(AgentRefusal::TooManyAgents(AGENTS_MAX)),
             });
             let (server, memory, reports) = (server.clone(), memory.clone(), reports.clone());
-            let visit = Visit { server, memory, reports, address };
+            let visit = Visit {
+                server,
+                memory,
+                reports,
+                address,
+            };
             match place {
                 Ok(place) => drop(agents.spawn(boxed(async move {
                     if let Err(error) = visit.serve(connection).await {
@@ -90,13 +97,21 @@ impl Visit {
         if let Some(why) = self.refusal(&greeting, hop, &connection.session) {
             return self.refuse(connection, why.into()).await;
         }
-        let (process, ClientConnection { mut stream, session, .. }) =
-            (greeting.process, connection);
+        let (
+            process,
+            ClientConnection {
+                mut stream,
+                session,
+                ..
+            },
+        ) = (greeting.process, connection);
         let serve = async {
             if let Some(Hop::To(address)) = hop {
                 let settings = &self.server.profile.calls;
-                return Box::pin(datacenter_tunnel::pass_on(settings, stream, &greeting, address))
-                    .await;
+                return Box::pin(datacenter_tunnel::pass_on(
+                    settings, stream, &greeting, address,
+                ))
+                .await;
             }
             let welcome = agent_message::encode(&Welcome { refusal: None });
             frame::write_frame(&mut stream, &welcome).await?;
@@ -107,7 +122,9 @@ impl Visit {
 
     fn refusal(
         &self,
-        Greeting { node, datacenter, .. }: &Greeting,
+        Greeting {
+            node, datacenter, ..
+        }: &Greeting,
         hop: Option<Hop>,
         session: &Session,
     ) -> Option<String> {
@@ -131,12 +148,16 @@ impl Visit {
     ) -> io::Result<()> {
         let why = refusal.to_string();
         let (node, answer) = match &connection.first {
-            FirstMessage::Greeting(greeting, _) => {
-                (&greeting.node, agent_message::encode(&Welcome { refusal: Some(why.clone()) }))
-            }
-            FirstMessage::CertificateRequest(request) => {
-                (&request.node, agent_message::encode(&Err::<String, _>(&why)))
-            }
+            FirstMessage::Greeting(greeting, _) => (
+                &greeting.node,
+                agent_message::encode(&Welcome {
+                    refusal: Some(why.clone()),
+                }),
+            ),
+            FirstMessage::CertificateRequest(request) => (
+                &request.node,
+                agent_message::encode(&Err::<String, _>(&why)),
+            ),
         };
         let address = self.address;
         let reports = || self.reports.lock().unwrap_or_else(PoisonError::into_inner);
@@ -187,14 +208,19 @@ impl CountedConnection {
             return None;
         }
         *count += 1;
-        Some(CountedConnection { open: open.clone(), address })
+        Some(CountedConnection {
+            open: open.clone(),
+            address,
+        })
     }
 }
 
 impl Drop for CountedConnection {
     fn drop(&mut self) {
         let mut counts = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let left = counts.get(&self.address).map_or(0, |count| count.saturating_sub(1));
+        let left = counts
+            .get(&self.address)
+            .map_or(0, |count| count.saturating_sub(1));
         if left == 0 {
             counts.remove(&self.address)
         } else {

@@ -36,7 +36,15 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
         let (queue, outgoing) = mpsc::channel(FRAMES_MAX);
         let writer = Mutex::new((writer, Vec::new()));
         let (unwritten, has_rest) = (AtomicUsize::new(0), Notify::new());
-        (Frames { queue, unwritten, writer, has_rest }, outgoing)
+        (
+            Frames {
+                queue,
+                unwritten,
+                writer,
+                has_rest,
+            },
+            outgoing,
+        )
     }
 
     /// Waits for a place in the queue. Does nothing if the connection has ended.
@@ -49,7 +57,9 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
 
     /// Sends a frame without a wait. False if others are before it; then it has sent nothing.
     pub fn send_now(&self, frame: &[u8]) -> bool {
-        let Ok(mut writer) = self.writer.try_lock() else { return false };
+        let Ok(mut writer) = self.writer.try_lock() else {
+            return false;
+        };
         let (stream, rest) = &mut *writer;
         if self.unwritten.load(Ordering::SeqCst) > 0 || !rest.is_empty() {
             return false;
@@ -77,8 +87,11 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
             };
             let mut writer = self.writer.lock().await;
             let (stream, rest) = &mut *writer;
-            let mut bytes =
-                if rest.is_empty() { first } else { [std::mem::take(rest), first].concat() };
+            let mut bytes = if rest.is_empty() {
+                first
+            } else {
+                [std::mem::take(rest), first].concat()
+            };
             // One write for many short answers.
             while bytes.len() < PART_BYTES
                 && let Ok(more) = outgoing.try_recv()

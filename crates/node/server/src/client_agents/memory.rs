@@ -60,7 +60,10 @@ impl AgentsMemory {
         let (mut content, mut reserved) = (Vec::new(), Vec::new());
         while content.len() < length {
             let step = ARRIVAL_STEP_BYTES.min(length - content.len());
-            let permit = self.arriving.acquire_many(u32::try_from(step).unwrap_or(u32::MAX)).await;
+            let permit = self
+                .arriving
+                .acquire_many(u32::try_from(step).unwrap_or(u32::MAX))
+                .await;
             reserved.push(permit.map_err(io::Error::other)?);
             content.extend_from_slice(&frame::read_content(reader, step).await?);
         }

@@ -94,20 +94,33 @@ impl Agent {
     fn reserve(&self, work: &AgentWork, bytes: usize) -> Option<RequestMemory> {
         let waits =
             matches!(work, AgentWork::Read(read) | AgentWork::OwnRead(read) if read.after > 0);
-        let fixed = if waits { WAIT_FIXED_BYTES } else { REQUEST_FIXED_BYTES };
+        let fixed = if waits {
+            WAIT_FIXED_BYTES
+        } else {
+            REQUEST_FIXED_BYTES
+        };
         let bytes = u32::try_from(bytes + fixed).ok()?;
         let own_permit = self.requests.clone().try_acquire_many_owned(bytes).ok()?;
         if waits {
             return Some((own_permit, None));
         }
-        let of_all = self.memory.requests.clone().try_acquire_many_owned(bytes).ok()?;
+        let of_all = self
+            .memory
+            .requests
+            .clone()
+            .try_acquire_many_owned(bytes)
+            .ok()?;
         Some((own_permit, Some(of_all)))
     }
 
     fn admit(&self, priority: Priority) -> Result<(), ClusterError> {
         let used = AGENT_BYTES_MAX - self.requests.available_permits();
         let has_room = priority.has_room(used, AGENT_BYTES_MAX);
-        if has_room { Ok(()) } else { Err(ClusterError::Overloaded) }
+        if has_room {
+            Ok(())
+        } else {
+            Err(ClusterError::Overloaded)
+        }
     }
 }
 
@@ -164,7 +177,10 @@ pub(super) async fn serve_agent(
 async fn report_news(agent: Arc<Agent>) {
     let mut news = agent.server.shared.agents.news.subscribe();
     agent.asked_status.notified().await;
-    let answering = Answering { agent, number: agent_message::UNSOLICITED };
+    let answering = Answering {
+        agent,
+        number: agent_message::UNSOLICITED,
+    };
     while news.changed().await.is_ok() {
         answering.reply_status().await;
     }
@@ -187,8 +203,16 @@ impl AgentConnection {
     }
 
     async fn start(&mut self, request: AgentRequest) {
-        let AgentRequest { number, answered, remaining_ms, work } = request;
-        let answering = Answering { agent: self.agent.clone(), number };
+        let AgentRequest {
+            number,
+            answered,
+            remaining_ms,
+            work,
+        } = request;
+        let answering = Answering {
+            agent: self.agent.clone(),
+            number,
+        };
         let bytes = work.len();
         let work = agent_message::decode(&work);
         let sender = match work {
@@ -199,7 +223,10 @@ impl AgentConnection {
         let work = match work {
             Err(_) => return answering.fail(ClusterError::UnknownRequest).await,
             Ok(AgentWork::Cancel) => {
-                self.running.remove(&number).into_iter().for_each(|task| task.abort());
+                self.running
+                    .remove(&number)
+                    .into_iter()
+                    .for_each(|task| task.abort());
                 return;
             }
             Ok(AgentWork::Status) => {
@@ -210,7 +237,9 @@ impl AgentConnection {
                 return self.agent.knows_tokens.store(true, Ordering::Relaxed);
             }
             Ok(AgentWork::Follow { query, wants_seals }) => {
-                let task = self.tasks.spawn(streams::run(answering, query, wants_seals));
+                let task = self
+                    .tasks
+                    .spawn(streams::run(answering, query, wants_seals));
                 return drop(self.running.insert(number, task));
             }
             Ok(AgentWork::Signal(signal)) => AgentWork::SignalOf(Caller::Anonymous, signal),
@@ -221,7 +250,11 @@ impl AgentConnection {
             Ok(
                 AgentWork::Write(command, write) | AgentWork::WriteIfOwner(None, command, write),
             ) => {
-                let origin = Origin { process: self.agent.process, sequence: number, answered };
+                let origin = Origin {
+                    process: self.agent.process,
+                    sequence: number,
+                    answered,
+                };
                 AgentWork::WriteOf(origin, command, write)
             }
             Ok(work) => work,
@@ -272,7 +305,8 @@ impl Answering {
             }
             AgentWork::Call(caller, call) => {
                 let call = self.agent.server.call(call, caller.of_client_agent());
-                self.finish(timeout(remaining, call).await, Reply::Called).await;
+                self.finish(timeout(remaining, call).await, Reply::Called)
+                    .await;
             }
             AgentWork::Read(read) => self.read(read, Source::Http, remaining, memory).await,
             AgentWork::OwnRead(read) => self.read(read, Source::Agent, remaining, memory).await,
@@ -280,17 +314,23 @@ impl Answering {
                 write.caller = write.caller.of_client_agent();
                 write.client = Some(self.agent.address);
                 let write = self.write(command, write, origin, sender, memory);
-                self.finish(timeout(remaining, write).await, Reply::Written).await;
+                self.finish(timeout(remaining, write).await, Reply::Written)
+                    .await;
             }
             AgentWork::ExportOf(caller, id, step) => {
                 let caller = caller.of_client_agent();
-                let answer = self.agent.exports.answer(&self.agent.server, id, step, &caller);
-                self.finish(timeout(remaining, answer).await, |reply| reply).await;
+                let answer = self
+                    .agent
+                    .exports
+                    .answer(&self.agent.server, id, step, &caller);
+                self.finish(timeout(remaining, answer).await, |reply| reply)
+                    .await;
             }
             AgentWork::SignalOf(caller, signal) => {
                 let (server, caller) = (self.agent.server.clone(), caller.of_client_agent());
                 let change = until_done(async move { server.signal(signal, caller).await }, memory);
-                self.finish(timeout(remaining, change).await, Reply::Signalled).await;
+                self.finish(timeout(remaining, change).await, Reply::Signalled)
+                    .await;
             }
         }
     }
@@ -302,18 +342,36 @@ impl Answering {
         remaining: Duration,
         memory: RequestMemory,
     ) {
-        let AgentRead { query, consistency, after, seen_at } = read;
+        let AgentRead {
+            query,
+            consistency,
+            after,
+            seen_at,
+        } = read;
         let Ok((query, caller)) = decode_query(&query) else {
             return self.fail(ClusterError::UnknownRequest).await;
         };
         let (after, caller) = (Index(after), caller.of_client_agent());
-        let wait = (after.0 > 0).then_some(Wait { index: after, max: remaining });
+        let wait = (after.0 > 0).then_some(Wait {
+            index: after,
+            max: remaining,
+        });
         let client = Some(self.agent.address);
-        let read = Read { consistency, wait, source, client, ..Read::of(&caller) };
+        let read = Read {
+            consistency,
+            wait,
+            source,
+            client,
+            ..Read::of(&caller)
+        };
         // Other permissions give another answer at the same index.
         let rights = || wait.and_then(|_| known_rights(&self.agent.server, &caller));
         let before = rights();
-        let limit = if after.0 > 0 { Duration::MAX } else { remaining };
+        let limit = if after.0 > 0 {
+            Duration::MAX
+        } else {
+            remaining
+        };
         match timeout(limit, self.ask(query, read, seen_at)).await {
             Err(_) => {}
             Ok(Err(error)) => self.fail(error).await,
@@ -333,7 +391,8 @@ impl Answering {
         sender: WriteSender,
         memory: RequestMemory,
     ) -> Result<Outcome, ClusterError> {
-        self.agent.admit(Priority::of_write(&command, write.source))?;
+        self.agent
+            .admit(Priority::of_write(&command, write.source))?;
         let server = self.agent.server.clone();
         let write = async move {
             crate::request_routing::write(&server, command, write, Some(origin), sender).await
@@ -352,9 +411,15 @@ impl Answering {
         let is_behind = server.shared.view().at().0 < seen_at;
         if read.consistency == Consistency::Stale && is_behind && server.shared.role().leader != 0 {
             // The agent has seen a newer state on another server. The leader has at least that.
-            let newest = Read { consistency: Consistency::Default, ..read.clone() };
+            let newest = Read {
+                consistency: Consistency::Default,
+                ..read.clone()
+            };
             let answer = server.ask(query.clone(), newest).await;
-            if !matches!(answer, Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) {
+            if !matches!(
+                answer,
+                Err(ClusterError::NoLeader | ClusterError::LeadershipLost)
+            ) {
                 return answer;
             }
         }
@@ -369,7 +434,8 @@ impl Answering {
         let _turn = self.agent.long_answer.acquire().await;
         let memory = self.agent.memory.answers.clone();
         let rows = spawn_blocking(move || answer.encoded_for_agents(Some(&memory))).await;
-        self.send_encoded(rows.unwrap_or(Err(ClusterError::AnswerTooLong))).await;
+        self.send_encoded(rows.unwrap_or(Err(ClusterError::AnswerTooLong)))
+            .await;
     }
 
     async fn send_encoded(&self, rows: Result<Bytes, ClusterError>) {
@@ -426,7 +492,8 @@ impl Answering {
     }
 
     async fn reply(&self, reply: &Reply) {
-        self.send(Content::Reply, &agent_message::encode(reply)).await;
+        self.send(Content::Reply, &agent_message::encode(reply))
+            .await;
     }
 
     /// Sends an answer, a long one in parts.
@@ -435,7 +502,10 @@ impl Answering {
         while let Some((part, more)) = rest.split_at_checked(PART_BYTES)
             && !more.is_empty()
         {
-            self.agent.frames.send(self.frame(Content::Part, part)).await;
+            self.agent
+                .frames
+                .send(self.frame(Content::Part, part))
+                .await;
             rest = more;
         }
         self.agent.frames.send(self.frame(content, rest)).await;
@@ -447,12 +517,18 @@ impl Answering {
         if rows.len() > PART_BYTES {
             return false;
         }
-        let (mut frames, now_s) =
-            (self.frame(Content::Rows, rows), self.agent.server.shared.now().as_secs());
+        let (mut frames, now_s) = (
+            self.frame(Content::Rows, rows),
+            self.agent.server.shared.now().as_secs(),
+        );
         if now_s >= self.agent.reported_s.load(Ordering::Relaxed) + REPORT_INTERVAL_S {
             self.agent.reported_s.store(now_s, Ordering::Relaxed);
             frames.extend(
-                Answering { number: agent_message::UNSOLICITED, ..self.clone() }.status_frame(),
+                Answering {
+                    number: agent_message::UNSOLICITED,
+                    ..self.clone()
+                }
+                .status_frame(),
             );
         }
         self.agent.frames.send_now(&frames)

@@ -56,7 +56,11 @@ async fn follow(
     }
     loop {
         let is_due = async {
-            if sealed.is_some() { Box::pin(sleep(SEAL_INTERVAL)).await } else { pending().await }
+            if sealed.is_some() {
+                Box::pin(sleep(SEAL_INTERVAL)).await
+            } else {
+                pending().await
+            }
         };
         if let Some((service, caller)) = &sealed {
             Box::pin(send_seal(answering, service, caller)).await;
@@ -77,7 +81,10 @@ async fn begin(
         return Err(ClusterError::UnknownRequest);
     };
     let (server, caller) = (&answering.agent.server, caller.of_client_agent());
-    let read = Read { source: Source::Agent, ..Read::stale(&caller) };
+    let read = Read {
+        source: Source::Agent,
+        ..Read::stale(&caller)
+    };
     let first = feed::read(server, (*query).clone(), read).await?;
     answering.send_rows(first.shared().clone()).await;
     let service = match query.topics.as_slice() {
@@ -85,7 +92,10 @@ async fn begin(
         _ => None,
     };
     let start = ReaderStart::after(&first);
-    Ok((FeedReader::new(Arc::new(server.clone()), *query, caller, start), service))
+    Ok((
+        FeedReader::new(Arc::new(server.clone()), *query, caller, start),
+        service,
+    ))
 }
 
 async fn send_seal(answering: &Answering, service: &ServiceName, caller: &Caller) {
@@ -96,7 +106,10 @@ async fn send_seal(answering: &Answering, service: &ServiceName, caller: &Caller
         // Otherwise this server does not know how old its state is.
         let is_current = contact.known_leader && role.caught_up && !role.is_stuck();
         known_rights(server, caller).filter(|rights| is_current && rights.reads_catalog())?;
-        let at_ms = server.shared.wall_ms().saturating_sub(contact.last_contact_ms);
+        let at_ms = server
+            .shared
+            .wall_ms()
+            .saturating_sub(contact.last_contact_ms);
         let seal = Seal::of(&view, service, at_ms)?;
         Some((signatures::sign(view.connect().active()?, &seal)?, seal))
     };

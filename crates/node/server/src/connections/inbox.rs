@@ -46,7 +46,12 @@ pub(super) struct Inbox {
 impl Inbox {
     pub fn new(replica: JobSender) -> Inbox {
         let room = || Arc::new(Semaphore::new(INBOX_BYTES_MAX));
-        Inbox { replica, delivered: Notify::new(), consensus: room(), requests: room() }
+        Inbox {
+            replica,
+            delivered: Notify::new(),
+            consensus: room(),
+            requests: room(),
+        }
     }
 
     /// Reads the first message of another server.
@@ -66,13 +71,25 @@ impl Inbox {
         stream: &mut (impl AsyncRead + Unpin),
         length: usize,
     ) -> io::Result<Result<ReceivedMessage, MessageError>> {
-        let room = if channel == Channel::Consensus { &self.consensus } else { &self.requests };
+        let room = if channel == Channel::Consensus {
+            &self.consensus
+        } else {
+            &self.requests
+        };
         let bytes = u32::try_from(length + MESSAGE_FIXED_BYTES).unwrap_or(u32::MAX);
-        let permit = room.clone().acquire_many_owned(bytes).await.map_err(io::Error::other)?;
+        let permit = room
+            .clone()
+            .acquire_many_owned(bytes)
+            .await
+            .map_err(io::Error::other)?;
         let content = read_content(stream, length).await?;
         let received_at = Instant::now();
         let message = ServerMessage::decode(&content);
-        Ok(message.map(|message| ReceivedMessage { message, received_at, _permit: permit }))
+        Ok(message.map(|message| ReceivedMessage {
+            message,
+            received_at,
+            _permit: permit,
+        }))
     }
 
     pub fn deliver(&self, received: ReceivedMessage) {

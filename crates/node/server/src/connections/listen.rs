@@ -74,7 +74,13 @@ impl ServerPort {
     ) -> ServerPort {
         let accepted = registry.counter("rpc.accept_conn", Vec::new());
         let accepted_consensus = registry.counter("rpc.raft_handoff", Vec::new());
-        ServerPort { peers, snapshots, agents, accepted, accepted_consensus }
+        ServerPort {
+            peers,
+            snapshots,
+            agents,
+            accepted,
+            accepted_consensus,
+        }
     }
 
     /// Accepts connections.
@@ -85,9 +91,10 @@ impl ServerPort {
         let mut of_addresses = HashMap::<IpAddr, Arc<Semaphore>>::new();
         loop {
             let (socket, address) = match listener.accept().await {
-                Ok((socket, from)) => {
-                    (socket, SocketAddr::new(from.ip().to_canonical(), from.port()))
-                }
+                Ok((socket, from)) => (
+                    socket,
+                    SocketAddr::new(from.ip().to_canonical(), from.port()),
+                ),
                 Err(error) if is_client_gone(&error) => continue,
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a connection to the server port");
@@ -128,14 +135,21 @@ impl ServerPort {
             let _turns = (of_address.acquire().await, of_all.acquire().await);
             let open = self.peers.access.accept(socket).await?;
             self.accepted.incr();
-            let Some(mut open) = open else { return Ok(None) };
+            let Some(mut open) = open else {
+                return Ok(None);
+            };
             self.greet(&mut open).await.map(|work| Some((open, work)))
         };
         // The connection of a Consul agent is served elsewhere.
         let Some((open, work)) = timeout(HANDSHAKE_TIME_MAX, handshake).await?? else {
             return Ok(());
         };
-        let OpenConnection { mut stream, session, is_proven, .. } = open;
+        let OpenConnection {
+            mut stream,
+            session,
+            is_proven,
+            ..
+        } = open;
         match work {
             Work::Messages(channel) => {
                 let receive = self.receive_messages(channel, stream, address);
@@ -147,7 +161,11 @@ impl ServerPort {
             }
             // The agent tries another server if this one has no time.
             Work::Agent(first) => {
-                let passed = self.agents.try_send(ClientConnection { stream, session, first });
+                let passed = self.agents.try_send(ClientConnection {
+                    stream,
+                    session,
+                    first,
+                });
                 passed.map_err(|_| {
                     io::Error::other(
                         "too many client agents are waiting, or this server is stopping",
@@ -202,8 +220,13 @@ impl ServerPort {
             CLIENT_AGENTS => {
                 let first = read_first(stream).await?;
                 let (greeting, rest) = agent_message::decode_begin(&first).map_err(invalid)?;
-                let hop = (!rest.is_empty()).then(|| agent_message::decode(rest)).transpose();
-                return Ok(Work::Agent(FirstMessage::Greeting(greeting, hop.map_err(invalid)?)));
+                let hop = (!rest.is_empty())
+                    .then(|| agent_message::decode(rest))
+                    .transpose();
+                return Ok(Work::Agent(FirstMessage::Greeting(
+                    greeting,
+                    hop.map_err(invalid)?,
+                )));
             }
             CERTIFICATES => {
                 let request = agent_message::decode(&read_first(stream).await?).map_err(invalid)?;
@@ -230,7 +253,9 @@ enum Work {
 
 /// Reads the first message of a client agent.
 async fn read_first(stream: &mut Stream) -> io::Result<Vec<u8>> {
-    let length = read_length(stream).await?.filter(|length| *length <= FIRST_MESSAGE_BYTES_MAX);
+    let length = read_length(stream)
+        .await?
+        .filter(|length| *length <= FIRST_MESSAGE_BYTES_MAX);
     read_content(stream, length.ok_or(ErrorKind::InvalidData)?).await
 }
 

@@ -92,8 +92,16 @@ impl Connections {
         registry: &Registry,
         disk: Option<Box<dyn Disk>>,
     ) -> std::io::Result<Connections> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let RpcConfig { listener, members, knows_pool, datacenter, access } = config;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let RpcConfig {
+            listener,
+            members,
+            knows_pool,
+            datacenter,
+            access,
+        } = config;
         listener.set_nonblocking(true)?;
         // After a restart, all client agents come at once.
         tribune_os::net::tcp::lengthen_backlog(&listener)?;
@@ -104,7 +112,12 @@ impl Connections {
         let snapshots = Arc::new(SnapshotCopies::new(id, access.clone(), disk));
         let (handle, inbox) = (runtime.handle().clone(), Inbox::new(replica));
         let peers = Arc::new(Peers::new(id, access, handle, inbox, registry));
-        let port = Arc::new(ServerPort::new(peers.clone(), snapshots.clone(), agents, registry));
+        let port = Arc::new(ServerPort::new(
+            peers.clone(),
+            snapshots.clone(),
+            agents,
+            registry,
+        ));
         let receiver = peers.clone();
         runtime.spawn(boxed(async move { receiver.inbox.process().await }));
         let (served, stop) = (peers.clone(), CancellationToken::new());
@@ -143,7 +156,9 @@ impl Connections {
         answer: impl FnOnce() -> ServerMessage + Send + 'static,
     ) {
         let bytes = u32::try_from(bytes + MESSAGE_FIXED_BYTES).unwrap_or(u32::MAX);
-        let Ok(queued) = self.queries.clone().try_acquire_many_owned(bytes) else { return };
+        let Ok(queued) = self.queries.clone().try_acquire_many_owned(bytes) else {
+            return;
+        };
         let (peers, threads) = (self.peers.clone(), self.query_threads.clone());
         self.peers.runtime.spawn(boxed(async move {
             let _turn = threads.acquire().await;
@@ -166,7 +181,9 @@ impl Connections {
     ) {
         let (peers, snapshots) = (self.peers.clone(), self.snapshots.clone());
         self.peers.runtime.spawn(boxed(async move {
-            let fetched = snapshots.fetch(snapshot, || peers.address_of(snapshot.from)).await;
+            let fetched = snapshots
+                .fetch(snapshot, || peers.address_of(snapshot.from))
+                .await;
             let _ = spawn_blocking(move || done(fetched)).await;
         }));
     }

@@ -67,7 +67,11 @@ impl Outbox {
         mut tls: Option<rustls::Connection>,
     ) -> io::Error {
         tls.iter_mut().for_each(|tls| tls.set_buffer_limit(None));
-        *self.queue() = Queue { connection: Some(connection.clone()), tls, ..Queue::default() };
+        *self.queue() = Queue {
+            connection: Some(connection.clone()),
+            tls,
+            ..Queue::default()
+        };
         let _connected = ConnectedOutbox(self);
         loop {
             self.rest.notified().await;
@@ -94,7 +98,9 @@ impl Queue {
         };
         let part = self.frames.get(..WRITE_BYTES_MAX).unwrap_or(&self.frames);
         let written = match &mut self.tls {
-            None => connection.try_write(part).map(|written| self.frames.advance(written)),
+            None => connection
+                .try_write(part)
+                .map(|written| self.frames.advance(written)),
             Some(tls) => {
                 if !tls.wants_write() {
                     let encrypted = tls.writer().write(part)?;
@@ -103,8 +109,11 @@ impl Queue {
                 tls.write_tls(&mut WithoutWait(connection)).map(drop)
             }
         };
-        written
-            .or_else(|error| (error.kind() == ErrorKind::WouldBlock).then_some(()).ok_or(error))?;
+        written.or_else(|error| {
+            (error.kind() == ErrorKind::WouldBlock)
+                .then_some(())
+                .ok_or(error)
+        })?;
         if self.frames.is_empty() && self.frames.capacity() > WRITE_BYTES_MAX {
             self.frames = BytesMut::new();
         }
@@ -149,7 +158,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn frames_are_dropped_without_a_connection_and_beyond_the_limit() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
         let stream = Arc::new(stream);
         let outbox = Outbox::default();
         assert!(!outbox.push(b"early"));

@@ -43,13 +43,23 @@ impl Peers {
     ) -> Peers {
         let (introduction, by_id) = Default::default();
         let dropped_messages = registry.counter("rpc.dropped_messages", Vec::new());
-        Peers { id, access, runtime, inbox, introduction, by_id, dropped_messages }
+        Peers {
+            id,
+            access,
+            runtime,
+            inbox,
+            introduction,
+            by_id,
+            dropped_messages,
+        }
     }
 
     pub fn send(&self, messages: &[ServerMessage]) {
         let peers = self.by_id();
         let outbox = |message: &ServerMessage| {
-            peers.get(&message.to).map(|peer| peer.outbox(Channel::of(&message.body)))
+            peers
+                .get(&message.to)
+                .map(|peer| peer.outbox(Channel::of(&message.body)))
         };
         for message in messages {
             if matches!(message.body, MessageBody::SnapshotOffer(_)) {
@@ -75,7 +85,10 @@ impl Peers {
     pub async fn introduction(&self) -> Vec<u8> {
         let mut introduction = self.introduction.subscribe();
         let known = introduction.wait_for(Option::is_some).await;
-        known.ok().and_then(|known| known.clone()).unwrap_or_default()
+        known
+            .ok()
+            .and_then(|known| known.clone())
+            .unwrap_or_default()
     }
 
     /// Connects and exchanges introductions. Returns the Raft id of the other server.
@@ -88,7 +101,10 @@ impl Peers {
         let exchange = async {
             let mut open = connect(&self.access, address, channel as u8).await?;
             frame::write_frame(&mut open.stream, &greeting).await?;
-            let received = self.inbox.read_introduction(channel, &mut open.stream).await?;
+            let received = self
+                .inbox
+                .read_introduction(channel, &mut open.stream)
+                .await?;
             let id = received.message.from;
             self.inbox.deliver(received);
             Ok((id, open))
@@ -108,7 +124,9 @@ impl Peers {
             (peer.is_listed, peer.is_found) = (true, is_found);
             peers.insert(*id, peer);
         }
-        self.access.snapshot_readers().retain(|id| peers.contains_key(id));
+        self.access
+            .snapshot_readers()
+            .retain(|id| peers.contains_key(id));
         for (id, mut peer) in earlier.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
                 // The core has forgotten it. New connections introduce both servers again.
@@ -139,7 +157,10 @@ impl Peers {
         }
         peers.retain(|_, peer| peer.is_listed || peer.is_found);
         if id != self.id {
-            peers.entry(id).or_insert_with(|| Peer::dial(self, id, address)).is_found = true;
+            peers
+                .entry(id)
+                .or_insert_with(|| Peer::dial(self, id, address))
+                .is_found = true;
         }
     }
 
@@ -167,12 +188,28 @@ impl Peer {
         let (consensus, requests) = (Arc::<Outbox>::default(), Arc::<Outbox>::default());
         let dial = |channel, outbox: &Arc<Outbox>| {
             let (address, outbox) = (address.to_owned(), outbox.clone());
-            let dialler = Dialler { peers: peers.clone(), id, address, channel, outbox };
+            let dialler = Dialler {
+                peers: peers.clone(),
+                id,
+                address,
+                channel,
+                outbox,
+            };
             AbortOnDropHandle::new(peers.runtime.spawn(boxed(dialler.run())))
         };
-        let tasks = [dial(Channel::Consensus, &consensus), dial(Channel::Requests, &requests)];
+        let tasks = [
+            dial(Channel::Consensus, &consensus),
+            dial(Channel::Requests, &requests),
+        ];
         let (address, is_listed, is_found) = (address.to_owned(), false, false);
-        Peer { address, is_listed, is_found, consensus, requests, _tasks: tasks }
+        Peer {
+            address,
+            is_listed,
+            is_found,
+            consensus,
+            requests,
+            _tasks: tasks,
+        }
     }
 
     fn outbox(&self, channel: Channel) -> &Outbox {
@@ -238,7 +275,11 @@ impl Dialler {
 /// Waits for the end of a connection on which the other server sends nothing.
 async fn end(stream: &TcpStream) -> io::Error {
     loop {
-        match stream.readable().await.and_then(|()| stream.try_read(&mut [0])) {
+        match stream
+            .readable()
+            .await
+            .and_then(|()| stream.try_read(&mut [0]))
+        {
             Ok(0) => return io::Error::other("it closed the connection"),
             Ok(_) => return io::Error::other("it violated the protocol"),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

@@ -34,9 +34,15 @@ pub(super) async fn follow_pool(
         let is_complete = *knows_pool.borrow_and_update();
         let (servers, agents) = {
             let members = members.borrow_and_update();
-            (agents::servers(&members, datacenter), agents::agents(&members, datacenter))
+            (
+                agents::servers(&members, datacenter),
+                agents::agents(&members, datacenter),
+            )
         };
-        peers.inbox.replica.send(ReplicaJob::Input(Input::Pool { agents, is_complete }));
+        peers.inbox.replica.send(ReplicaJob::Input(Input::Pool {
+            agents,
+            is_complete,
+        }));
         // A single server needs no certificate that other servers would accept.
         let is_single = servers.len() == 1 && peers.access.needs_tls();
         let servers = if is_single { BTreeSet::new() } else { servers };

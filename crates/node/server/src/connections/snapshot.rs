@@ -92,7 +92,12 @@ pub(super) struct SnapshotCopies {
 impl SnapshotCopies {
     pub fn new(id: u64, access: Arc<PortAccess>, disk: Option<Box<dyn Disk>>) -> SnapshotCopies {
         let disk = disk.map(|disk| Arc::new(Mutex::new(disk)));
-        SnapshotCopies { id, access, disk, fetches: tokio::sync::Mutex::default() }
+        SnapshotCopies {
+            id,
+            access,
+            disk,
+            fetches: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Answers requests until the connection ends.
@@ -104,13 +109,22 @@ impl SnapshotCopies {
         let disk = self.disk.as_ref();
         let disk = disk.ok_or_else(|| io::Error::other("this server has no snapshot files"))?;
         while let Some(length) = read_length(stream).await? {
-            if length != if is_proven { REQUEST_BYTES } else { OLD_REQUEST_BYTES } {
+            if length
+                != if is_proven {
+                    REQUEST_BYTES
+                } else {
+                    OLD_REQUEST_BYTES
+                }
+            {
                 return Err(ErrorKind::InvalidData.into());
             }
             let request = read_content(stream, length).await?;
             let mut request = request.as_slice();
-            let (index, term, offset) =
-                (request.try_get_u64_le()?, request.try_get_u64_le()?, request.try_get_u64_le()?);
+            let (index, term, offset) = (
+                request.try_get_u64_le()?,
+                request.try_get_u64_le()?,
+                request.try_get_u64_le()?,
+            );
             let may_copy = match request.try_get_u64_le() {
                 Ok(reader) => self.access.snapshot_readers().contains(&reader),
                 Err(_) => !self.access.snapshot_readers().is_empty(),
@@ -139,14 +153,21 @@ impl SnapshotCopies {
         snapshot: RemoteSnapshot,
         address: impl Fn() -> Option<String>,
     ) -> Result<FetchedSnapshot, FetchError> {
-        let disk = self.disk.as_ref().ok_or(ErrorKind::Unsupported).map_err(io::Error::from)?;
+        let disk = self
+            .disk
+            .as_ref()
+            .ok_or(ErrorKind::Unsupported)
+            .map_err(io::Error::from)?;
         // The disk has room for one copy at a time.
         let _turn = self.fetches.lock().await;
         let (mut download, mut connection) = (None, None);
         let (mut attempts, mut retry) = (0, Retry::new(RETRY_DELAY_MAX));
         loop {
             let offset = download.as_ref().map_or(0, SnapshotDownload::offset);
-            match self.request_part(&mut connection, address(), snapshot, offset).await {
+            match self
+                .request_part(&mut connection, address(), snapshot, offset)
+                .await
+            {
                 Ok(part) => {
                     (attempts, retry) = (0, Retry::new(RETRY_DELAY_MAX));
                     let begun = download.take();
@@ -181,7 +202,9 @@ impl SnapshotCopies {
         offset: u64,
     ) -> Result<SnapshotPart, FetchError> {
         let RemoteSnapshot { index, term, .. } = snapshot;
-        let OpenConnection { stream, is_proven, .. } = match connection {
+        let OpenConnection {
+            stream, is_proven, ..
+        } = match connection {
             Some(connection) => connection,
             None => {
                 let address = address.ok_or_else(|| io::Error::from(ErrorKind::NotConnected))?;
@@ -193,12 +216,18 @@ impl SnapshotCopies {
             request.put_u64_le(number);
         }
         // A server of the first version does not ask who this one is.
-        request.truncate(if *is_proven { REQUEST_BYTES } else { OLD_REQUEST_BYTES });
+        request.truncate(if *is_proven {
+            REQUEST_BYTES
+        } else {
+            OLD_REQUEST_BYTES
+        });
         let exchange = async {
             frame::write_frame(stream, &request).await?;
             frame::read_frame(stream).await
         };
-        let mut bytes = timeout(PART_TIME_MAX, exchange).await.map_err(io::Error::from)??;
+        let mut bytes = timeout(PART_TIME_MAX, exchange)
+            .await
+            .map_err(io::Error::from)??;
         if bytes.is_empty() {
             return Err(SnapshotError::NotFound { index, term }.into());
         }

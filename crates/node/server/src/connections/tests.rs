@@ -65,12 +65,25 @@ fn start_with(
     let (pool, members) = watch::channel(members.collect());
     let datacenter = "dc1".to_owned();
     let (_, knows_pool) = watch::channel(false);
-    let config = RpcConfig { listener, members, knows_pool, datacenter, access };
+    let config = RpcConfig {
+        listener,
+        members,
+        knows_pool,
+        datacenter,
+        access,
+    };
     let ((sender, inbox), registry) = (queue(), Registry::new());
     let (agents, _) = mpsc::channel(1);
     let connections = Connections::start(id, config, sender, agents, &registry, disk).unwrap();
     connections.introduce(&message(id, 0, 0, 0));
-    TestServer { id, address, connections, inbox, registry, _pool: pool }
+    TestServer {
+        id,
+        address,
+        connections,
+        inbox,
+        registry,
+        _pool: pool,
+    }
 }
 
 /// The system gives its port to no other socket, so a restarted server can bind it again.
@@ -79,15 +92,31 @@ fn listener() -> TcpListener {
 }
 
 fn message(from: u64, to: u64, index: u64, bytes: usize) -> ServerMessage {
-    let entry = |_| LogEntry { index, term: 1, kind: 1, data: vec![7; bytes].into() };
+    let entry = |_| LogEntry {
+        index,
+        term: 1,
+        kind: 1,
+        data: vec![7; bytes].into(),
+    };
     let entries = (bytes > 0).then_some(()).map(entry).into_iter().collect();
-    let body = MessageBody::Raft(RaftMessage { index, entries, ..RaftMessage::default() });
-    ServerMessage { from, process: 0, to, body }
+    let body = MessageBody::Raft(RaftMessage {
+        index,
+        entries,
+        ..RaftMessage::default()
+    });
+    ServerMessage {
+        from,
+        process: 0,
+        to,
+        body,
+    }
 }
 
 impl TestServer {
     fn peer_ids(&self) -> Vec<u64> {
-        (1..10).filter(|id| self.connections.peers.address_of(*id).is_some()).collect()
+        (1..10)
+            .filter(|id| self.connections.peers.address_of(*id).is_some())
+            .collect()
     }
 
     /// The sender, and the index, of the next message.
@@ -98,7 +127,9 @@ impl TestServer {
                 ReplicaJob::Input(Input::Pool { .. }) => continue,
                 _ => panic!("another job"),
             };
-            let MessageBody::Raft(raft) = &received.message.body else { panic!("another message") };
+            let MessageBody::Raft(raft) = &received.message.body else {
+                panic!("another message")
+            };
             return Some((received.message.from, raft.index));
         }
     }
@@ -107,15 +138,22 @@ impl TestServer {
     fn reach(&self, other: &TestServer) {
         let deadline = Instant::now() + TIME_MAX;
         while other.receive(Duration::from_millis(5)) != Some((self.id, 1)) {
-            assert!(Instant::now() < deadline, "{} does not reach {}", self.id, other.id);
+            assert!(
+                Instant::now() < deadline,
+                "{} does not reach {}",
+                self.id,
+                other.id
+            );
             self.connections.send(&[message(self.id, other.id, 1, 0)]);
         }
     }
 
     fn dropped(&self) -> u64 {
         let counters = self.registry.snapshot().counters;
-        let dropped =
-            counters.iter().find(|counter| counter.name == "rpc.dropped_messages").unwrap();
+        let dropped = counters
+            .iter()
+            .find(|counter| counter.name == "rpc.dropped_messages")
+            .unwrap();
         dropped.total_count
     }
 }
@@ -124,7 +162,8 @@ impl TestServer {
 fn messages_arrive_in_order_and_again_after_a_restart() {
     let (one, two) = (start(1, listener(), &[]), start(2, listener(), &[]));
     let address = two.address;
-    one.connections.connect(&[(1, one.address.to_string()), (2, address.to_string())]);
+    one.connections
+        .connect(&[(1, one.address.to_string()), (2, address.to_string())]);
     one.reach(&two);
     for index in 2..2_000 {
         one.connections.send(&[message(1, 2, index, 100)]);
@@ -132,7 +171,10 @@ fn messages_arrive_in_order_and_again_after_a_restart() {
     let mut expected = 2;
     while expected < 2_000 {
         let (from, index) = two.receive(TIME_MAX).unwrap();
-        assert!(from == 1 && (index == expected || index <= 1), "{index}, not {expected}");
+        assert!(
+            from == 1 && (index == expected || index <= 1),
+            "{index}, not {expected}"
+        );
         expected += u64::from(index == expected);
     }
     drop(two);
@@ -184,7 +226,8 @@ fn messages_to_a_server_that_reads_nothing_are_dropped() {
     // It speaks the first version, which needs no proofs.
     let access = access_with_old(&[silent.local_addr().unwrap()]);
     let one = start_with(1, listener(), &[], None, access);
-    one.connections.connect(&[(2, silent.local_addr().unwrap().to_string())]);
+    one.connections
+        .connect(&[(2, silent.local_addr().unwrap().to_string())]);
     let mut accepted = Vec::new();
     for _ in 0..2 {
         let (mut stream, _) = silent.accept().unwrap();
@@ -226,7 +269,10 @@ fn garbage_and_long_frames_end_only_their_connection() {
         stream.write_all(&bytes).unwrap();
         let ended = stream.read_to_end(&mut Vec::new());
         let is_reset = |error: &std::io::Error| error.kind() == std::io::ErrorKind::ConnectionReset;
-        assert!(ended.as_ref().is_ok() || ended.as_ref().is_err_and(is_reset), "{ended:?}");
+        assert!(
+            ended.as_ref().is_ok() || ended.as_ref().is_err_and(is_reset),
+            "{ended:?}"
+        );
     }
     // A message that cannot be read does not end its connection: a later version may send some.
     let mut stream = TcpStream::connect(two.address).unwrap();
@@ -262,32 +308,53 @@ fn the_copy_of_a_snapshot_continues_after_each_broken_connection() {
     let folder = std::env::temp_dir().join(format!("tribune-fetch-{}", std::process::id()));
     let disk = |name: &str| FileDisk::open(&folder.join(name)).unwrap();
     let chunks = || (0..5).map(|chunk| vec![chunk; 700_000]);
-    let meta = SnapshotMeta { index: 7, term: 3, extra: Vec::new() };
+    let meta = SnapshotMeta {
+        index: 7,
+        term: 3,
+        extra: Vec::new(),
+    };
     snapshot_file::write(&mut disk("two"), &meta, chunks()).unwrap();
     let two = start_on(2, listener(), &[], Some(Box::new(disk("two"))));
     let one = start_on(1, listener(), &[], Some(Box::new(disk("one"))));
     // Each connection lasts for one part and a half.
-    one.connections.connect(&[(2, relay(two.address, 3 << 19).to_string())]);
+    one.connections
+        .connect(&[(2, relay(two.address, 3 << 19).to_string())]);
     // Only a member to which a snapshot was offered may copy one.
     two.connections.connect(&[(1, one.address.to_string())]);
     let offer = || {
         let body = MessageBody::SnapshotOffer(Box::default());
-        two.connections.send(&[ServerMessage { from: 2, process: 0, to: 1, body }]);
+        two.connections.send(&[ServerMessage {
+            from: 2,
+            process: 0,
+            to: 1,
+            body,
+        }]);
     };
     let fetch = |index| {
         let (sender, fetched) = std::sync::mpsc::channel();
-        let snapshot = RemoteSnapshot { from: 2, index, term: 3 };
-        one.connections.fetch_snapshot(snapshot, move |result| sender.send(result).unwrap());
+        let snapshot = RemoteSnapshot {
+            from: 2,
+            index,
+            term: 3,
+        };
+        one.connections
+            .fetch_snapshot(snapshot, move |result| sender.send(result).unwrap());
         fetched.recv_timeout(TIME_MAX).unwrap()
     };
-    assert!(matches!(fetch(7), Err(FetchError::Snapshot(SnapshotError::NotFound { .. }))));
+    assert!(matches!(
+        fetch(7),
+        Err(FetchError::Snapshot(SnapshotError::NotFound { .. }))
+    ));
     offer();
     let (found, mut reader) = fetch(7).unwrap();
     assert_eq!(found, meta);
     for chunk in chunks() {
         assert!(reader.next_chunk(&disk("one")).unwrap() == Some(chunk));
     }
-    assert!(matches!(fetch(8), Err(FetchError::Snapshot(SnapshotError::NotFound { .. }))));
+    assert!(matches!(
+        fetch(8),
+        Err(FetchError::Snapshot(SnapshotError::NotFound { .. }))
+    ));
     drop(one);
     std::fs::remove_dir_all(&folder).unwrap();
 }
@@ -302,8 +369,13 @@ fn a_server_of_the_first_version_is_asked_for_a_snapshot_in_its_own_way() {
     let one = start_with(1, listener(), &[], Some(disk), access);
     one.connections.connect(&[(2, address.to_string())]);
     let (sender, fetched) = std::sync::mpsc::channel();
-    let snapshot = RemoteSnapshot { from: 2, index: 7, term: 3 };
-    one.connections.fetch_snapshot(snapshot, move |result| sender.send(result).unwrap());
+    let snapshot = RemoteSnapshot {
+        from: 2,
+        index: 7,
+        term: 3,
+    };
+    one.connections
+        .fetch_snapshot(snapshot, move |result| sender.send(result).unwrap());
     let mut others = Vec::new();
     let (mut stream, purpose) = loop {
         let (mut stream, _) = old.accept().unwrap();
@@ -316,11 +388,18 @@ fn a_server_of_the_first_version_is_asked_for_a_snapshot_in_its_own_way() {
     };
     let mut request = [0; 28];
     stream.read_exact(&mut request).unwrap();
-    assert_eq!((purpose, request[..4].to_vec()), (3, vec![24, 0, 0, 0]), "three numbers");
+    assert_eq!(
+        (purpose, request[..4].to_vec()),
+        (3, vec![24, 0, 0, 0]),
+        "three numbers"
+    );
     // It has no such snapshot.
     stream.write_all(&[0; 4]).unwrap();
     let result = fetched.recv_timeout(TIME_MAX).unwrap();
-    assert!(matches!(result, Err(FetchError::Snapshot(SnapshotError::NotFound { .. }))));
+    assert!(matches!(
+        result,
+        Err(FetchError::Snapshot(SnapshotError::NotFound { .. }))
+    ));
     drop(one);
     std::fs::remove_dir_all(&folder).unwrap();
 }
@@ -328,14 +407,22 @@ fn a_server_of_the_first_version_is_asked_for_a_snapshot_in_its_own_way() {
 #[test]
 fn long_messages_arrive_in_order_over_tls() {
     let ca = TestCa::new();
-    let start =
-        |id| start_with(id, listener(), &[], None, with_tls(ca.strict("server.dc1.consul")));
+    let start = |id| {
+        start_with(
+            id,
+            listener(),
+            &[],
+            None,
+            with_tls(ca.strict("server.dc1.consul")),
+        )
+    };
     let (one, two) = (start(1), start(2));
     one.connections.connect(&[(2, two.address.to_string())]);
     one.reach(&two);
     // More than the system takes at once.
     for index in 2..22 {
-        one.connections.send(&[message(1, 2, index, 1 << 20), message(1, 2, 1, 0)]);
+        one.connections
+            .send(&[message(1, 2, index, 1 << 20), message(1, 2, 1, 0)]);
     }
     let received = std::iter::from_fn(|| two.receive(TIME_MAX)).map(|(_, index)| index);
     assert!(received.filter(|index| *index > 1).take(20).eq(2..22));
@@ -349,17 +436,24 @@ fn an_address_with_too_many_connections_does_not_keep_others_out() {
     let (one, two) = (start(1, listener(), &[]), start(2, listener(), &[]));
     let open = |_| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        socket.bind(&SocketAddr::from(([127, 0, 0, 54], 0)).into()).unwrap();
+        socket
+            .bind(&SocketAddr::from(([127, 0, 0, 54], 0)).into())
+            .unwrap();
         socket.connect(&two.address.into()).unwrap();
         TcpStream::from(socket)
     };
     // Each one begins a handshake, and stalls.
     let mut stalled = Vec::from_iter((0..listen::ADDRESS_CONNECTIONS_MAX).map(open));
-    stalled.iter_mut().for_each(|stream| stream.write_all(&[PROTOCOL]).unwrap());
+    stalled
+        .iter_mut()
+        .for_each(|stream| stream.write_all(&[PROTOCOL]).unwrap());
     assert_eq!(open(0).read(&mut [0]).unwrap(), 0);
     one.connections.connect(&[(2, two.address.to_string())]);
     one.reach(&two);
     let last = stalled.last_mut().unwrap();
     last.set_nonblocking(true).unwrap();
-    assert_eq!(last.read(&mut [0]).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    assert_eq!(
+        last.read(&mut [0]).unwrap_err().kind(),
+        std::io::ErrorKind::WouldBlock
+    );
 }

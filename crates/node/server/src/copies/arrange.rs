@@ -32,7 +32,9 @@ pub(super) async fn run(server: Server) {
         followers.update(&server, now.site());
         announce(&server, now.site());
         let others = other_members(&server);
-        let alive = others.iter().filter(|member| member.status == MemberStatus::Alive);
+        let alive = others
+            .iter()
+            .filter(|member| member.status == MemberStatus::Alive);
         let names: HashSet<NodeName> = alive.clone().map(|member| member.name.clone()).collect();
         let is_pool_new = !names.is_subset(&living);
         living = names;
@@ -118,7 +120,9 @@ async fn catch_up_scope(
     for _ in 0..ATTEMPTS_MAX {
         let query = promotion::query(SiteNow::of(server).site(), &scope, peer);
         let answer = follow::changes(server, peer, query.clone(), token, None).await;
-        let answer = answer.map_err(super::source_error)?.ok_or(CatchUpError::EarlierVersion)?;
+        let answer = answer
+            .map_err(super::source_error)?
+            .ok_or(CatchUpError::EarlierVersion)?;
         let commands = promotion::catch_up(SiteNow::of(server).site(), (peer, &query), &answer)?;
         if store(server, peer, commands).await? {
             return Ok(());
@@ -139,13 +143,23 @@ enum CatchUpError {
 
 /// Asks all other datacenters for their standing.
 pub(super) async fn survey(server: &Server) -> Vec<Peer> {
-    let ask = |name: String| async { Peer { standing: standing(server, &name).await, name } };
+    let ask = |name: String| async {
+        Peer {
+            standing: standing(server, &name).await,
+            name,
+        }
+    };
     join_all(other_datacenters(server).into_iter().map(ask)).await
 }
 
 pub(super) async fn standing(server: &Server, name: &str) -> Result<Standing, Silence> {
     let call = ServerCall::Copies(Box::new(CopyCall::Standing));
-    let ask = async { link(server, name).await?.call(call, Caller::Anonymous).await };
+    let ask = async {
+        link(server, name)
+            .await?
+            .call(call, Caller::Anonymous)
+            .await
+    };
     match timeout(DIAL_LONGEST, ask).await {
         Ok(Ok(CallOutcome::Copies(CopyOutcome::Standing(Some(standing))))) => Ok(*standing),
         Ok(Ok(_) | Err(ClusterError::UnknownRequest)) => Err(Silence::EarlierVersion),
@@ -158,31 +172,45 @@ fn wan(server: &Server) -> Option<&tribune_gossip_driver::PoolHandle> {
 }
 
 pub(super) fn other_members(server: &Server) -> Vec<Member> {
-    wan(server).map(|pool| pool.members_outside(&server.profile.datacenter)).unwrap_or_default()
+    wan(server)
+        .map(|pool| pool.members_outside(&server.profile.datacenter))
+        .unwrap_or_default()
 }
 
 /// The other running servers of this datacenter that cannot copy with their own token.
 pub(super) fn servers_with_bad_token(server: &Server) -> Vec<String> {
-    let Some(pool) = wan(server) else { return Vec::new() };
+    let Some(pool) = wan(server) else {
+        return Vec::new();
+    };
     let has_it = |member: &&Member| {
         member.status == MemberStatus::Alive
             && member.name != *pool.name()
             && member.tags.get(BAD_TOKEN).is_some()
     };
     let members = pool.members_in(&server.profile.datacenter);
-    members.iter().filter(has_it).map(|member| member.name.to_string()).collect()
+    members
+        .iter()
+        .filter(has_it)
+        .map(|member| member.name.to_string())
+        .collect()
 }
 
 /// The others, with those that have left and may come back.
 pub(crate) fn known_datacenters(server: &Server) -> BTreeSet<String> {
-    let mut names = wan(server).map(|pool| pool.known_datacenters()).unwrap_or_default();
+    let mut names = wan(server)
+        .map(|pool| pool.known_datacenters())
+        .unwrap_or_default();
     names.remove(&server.profile.datacenter);
     names
 }
 
 pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
     let members = other_members(server);
-    members.iter().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect_set()
+    members
+        .iter()
+        .filter_map(|member| member.tags.get("dc"))
+        .map(str::to_owned)
+        .collect_set()
 }
 
 /// True for a primary that has nothing to do with any other datacenter.
@@ -202,7 +230,9 @@ fn announce(server: &Server, site: Site<'_>) {
     let announcement = Announcement {
         has_bad_token,
         primary: (site.settings.has_acl || shares_entries).then(|| site.primary().to_owned()),
-        promotion: site.claim().map(|claim| format!("{}/{}", claim.term, claim.primary)),
+        promotion: site
+            .claim()
+            .map(|claim| format!("{}/{}", claim.term, claim.primary)),
     };
     state(server).announcement.send_if_modified(|known| {
         let is_new = *known != announcement;
@@ -218,7 +248,8 @@ struct Followers(HashMap<CopyScope, (String, AbortOnDropHandle<()>)>);
 impl Followers {
     fn update(&mut self, server: &Server, site: Site<'_>) {
         let sources = site.sources();
-        self.0.retain(|scope, (source, _)| sources.get(scope) == Some(source));
+        self.0
+            .retain(|scope, (source, _)| sources.get(scope) == Some(source));
         let mut statuses = lock(&state(server).statuses);
         statuses.retain(|scope, status| sources.get(scope) == Some(&status.source));
         for (scope, source) in sources {

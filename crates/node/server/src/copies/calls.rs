@@ -40,7 +40,15 @@ async fn carry_out(
     caller: Caller,
 ) -> Result<CopyOutcome, CallError> {
     // The state must have every acknowledged write.
-    server.ask(Query::System, Read { source: Source::Agent, ..Read::of(&Caller::Server) }).await?;
+    server
+        .ask(
+            Query::System,
+            Read {
+                source: Source::Agent,
+                ..Read::of(&Caller::Server)
+            },
+        )
+        .await?;
     let rights = || server.rights(caller.clone(), Consistency::Default);
     let may_promote = |rights: &Rights| {
         rights.require(Resource::Operator.write(""))?;
@@ -50,7 +58,11 @@ async fn carry_out(
         CopyCall::Standing => {
             CopyOutcome::Standing(Standing::of(SiteNow::of(server).site()).map(Box::new))
         }
-        CopyCall::AwaitWrite { source, keys, write } => {
+        CopyCall::AwaitWrite {
+            source,
+            keys,
+            write,
+        } => {
             purge_progress::await_write(server, &source, &keys, write).await?;
             CopyOutcome::Done
         }
@@ -119,7 +131,9 @@ async fn promote(
     if promotion::is_outdated(now.site(), &report) {
         return Err(PRIMARY_CHANGED.into());
     }
-    let Some(claim) = promotion::claim(now.site(), &peers) else { return Ok(report) };
+    let Some(claim) = promotion::claim(now.site(), &peers) else {
+        return Ok(report);
+    };
     let previous = &report.previous;
     if promotion::is_planned(now.site(), &peers) {
         match hand_over(server, previous, &claim, caller).await {
@@ -138,7 +152,10 @@ async fn promote(
     }
     for _ in 0..ATTEMPTS_MAX {
         let command = promotion::take_over(SiteNow::of(server).site(), Some(claim.clone()));
-        if store(server, "", vec![command]).await.map_err(|why| why.to_string())? {
+        if store(server, "", vec![command])
+            .await
+            .map_err(|why| why.to_string())?
+        {
             state(server).changed.notify_one();
             return Ok(report);
         }
@@ -148,16 +165,27 @@ async fn promote(
 
 async fn check(server: &Server, (caller, rights): (&Caller, &Rights), peers: &[Peer]) -> Promotion {
     let now = SiteNow::of(server);
-    let mut statuses = now.site().owned_scopes().filter_map(|scope| state(server).status(&scope));
+    let mut statuses = now
+        .site()
+        .owned_scopes()
+        .filter_map(|scope| state(server).status(&scope));
     let error = statuses.find_map(|status| status.error);
     let mut report = promotion::check(now.site(), peers, error.as_ref());
     let is_planned = promotion::is_planned(now.site(), peers);
-    report.obstacles.extend(mesh::promotion::obstacles(server, caller, is_planned).await);
+    report
+        .obstacles
+        .extend(mesh::promotion::obstacles(server, caller, is_planned).await);
     let rivals = promotion::rivals(now.site(), peers);
     let scopes = |name| now.site().owned_scopes().map(move |scope| (name, scope));
     let fetch = |(name, scope): (&String, CopyScope)| {
         let (name, query) = (name.clone(), promotion::query(now.site(), &scope, name));
-        async move { (follow::changes(server, &name, query, caller, None).await, name, scope) }
+        async move {
+            (
+                follow::changes(server, &name, query, caller, None).await,
+                name,
+                scope,
+            )
+        }
     };
     let fetches = Vec::from_iter(rivals.iter().flat_map(scopes).map(fetch));
     for (answer, name, scope) in join_all(fetches).await {
@@ -203,7 +231,10 @@ async fn hand_over(
         Err(why @ ClusterError::Denied(_)) => why.to_string(),
         Err(why) => format!("{why}. If it has done so after all, the promotion ends by itself"),
     };
-    Err(HandOverError { primary: primary.to_owned(), why })
+    Err(HandOverError {
+        primary: primary.to_owned(),
+        why,
+    })
 }
 
 async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
@@ -214,7 +245,9 @@ async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
             return Ok(());
         }
         let command = promotion::follow(now.site(), claim).ok_or("another promotion came first")?;
-        store(server, "", vec![command]).await.map_err(|why| why.to_string())?;
+        store(server, "", vec![command])
+            .await
+            .map_err(|why| why.to_string())?;
     }
     Err(PRIMARY_CHANGED.into())
 }

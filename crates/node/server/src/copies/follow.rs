@@ -26,12 +26,18 @@ const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
     let mut follower = Follower::new(scope.clone(), &source, server.shared.now());
     let (mut input, mut log) = (FollowInput::Woken, Log::default());
-    let copy = Copy { server: &server, scope: &scope, source: &source };
+    let copy = Copy {
+        server: &server,
+        scope: &scope,
+        source: &source,
+    };
     loop {
         let (now, began) = (SiteNow::of(&server), Instant::now());
         let step = if has_all_rows(&input) {
             let work = move || (follower.step(now.site(), input), follower);
-            let Ok((step, returned)) = spawn_blocking(work).await else { return };
+            let Ok((step, returned)) = spawn_blocking(work).await else {
+                return;
+            };
             follower = returned;
             // A source that changes all the time takes half of a thread at most.
             sleep(began.elapsed().min(POLL_INTERVAL)).await;
@@ -41,7 +47,10 @@ pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
         };
         lock(&state(&server).statuses).insert(scope.clone(), follower.status().clone());
         log.report(&copy, follower.status().error.as_ref());
-        input = copy.carry_out(&follower, step).await.unwrap_or_else(FollowInput::Failed);
+        input = copy
+            .carry_out(&follower, step)
+            .await
+            .unwrap_or_else(FollowInput::Failed);
     }
 }
 
@@ -64,7 +73,11 @@ impl Copy<'_> {
         follower: &Follower,
         step: FollowStep,
     ) -> Result<FollowInput, CopyError> {
-        let Copy { server, scope, source } = *self;
+        let Copy {
+            server,
+            scope,
+            source,
+        } = *self;
         let token = SiteNow::of(server).site().token();
         let is_interruptible = follower.is_interruptible();
         let outdated = async |interval| {
@@ -130,8 +143,13 @@ async fn revoke(
     token: Caller,
 ) -> Result<(), ClusterError> {
     let there = link(server, source).await?;
-    let write = Write { caller: token, ..Write::default() };
-    let sent = deletions.into_iter().map(|deletion| there.pass_on(deletion, write.clone(), None));
+    let write = Write {
+        caller: token,
+        ..Write::default()
+    };
+    let sent = deletions
+        .into_iter()
+        .map(|deletion| there.pass_on(deletion, write.clone(), None));
     for outcome in join_all(sent).await {
         outcome?;
     }
@@ -148,8 +166,20 @@ pub(super) fn changes<'a>(
 ) -> PendingResult<'a, Option<Box<SourceChanges>>> {
     Box::pin(async move {
         let there: Arc<dyn Cluster> = link(server, datacenter).await?;
-        let wait = wait.map(|index| Wait { index, max: QUIET_TIME_MAX });
-        match there.read(query::copies(query), Read { wait, ..Read::of(token) }).await {
+        let wait = wait.map(|index| Wait {
+            index,
+            max: QUIET_TIME_MAX,
+        });
+        match there
+            .read(
+                query::copies(query),
+                Read {
+                    wait,
+                    ..Read::of(token)
+                },
+            )
+            .await
+        {
             Err(ClusterError::UnknownRequest) => Ok(None),
             changes => Ok(Option::clone(&*changes?)),
         }

@@ -122,16 +122,33 @@ impl SiteNow {
     }
 
     pub fn site(&self) -> Site<'_> {
-        let SiteNow { raft_id, is_leader, now, wall_ms, .. } = *self;
+        let SiteNow {
+            raft_id,
+            is_leader,
+            now,
+            wall_ms,
+            ..
+        } = *self;
         let (settings, view, random) = (&*self.settings, &*self.view, random_u64());
-        Site { settings, view, raft_id, is_leader, now, wall_ms, random }
+        Site {
+            settings,
+            view,
+            raft_id,
+            is_leader,
+            now,
+            wall_ms,
+            random,
+        }
     }
 }
 
 /// The servers of another datacenter.
 pub(super) async fn link(server: &Server, name: &str) -> Result<Arc<ClientAgent>, ClusterError> {
     let federation = server.profile.calls.federation();
-    federation.ok_or(ClusterError::NoPathToDatacenter)?.remote(name).await
+    federation
+        .ok_or(ClusterError::NoPathToDatacenter)?
+        .remote(name)
+        .await
 }
 
 /// Waits while it is unclear which datacenter is the primary.
@@ -160,16 +177,27 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
     let now = SiteNow::of(server);
     let (site, token) = (now.site(), now.site().token());
     for scope in site.owned_scopes() {
-        let after = site.view.copies().streams().get(&scope).and_then(|stream| stream.cursor);
+        let after = site
+            .view
+            .copies()
+            .streams()
+            .get(&scope)
+            .and_then(|stream| stream.cursor);
         let is_current = match after {
             Some(_) => {
-                let query = CopyQuery { scope, after, detail: CopyDetail::Position };
+                let query = CopyQuery {
+                    scope,
+                    after,
+                    detail: CopyDetail::Position,
+                };
                 let answer = follow::changes(server, site.primary(), query, &token, None).await?;
                 answer.is_some_and(|answer| !answer.has_news)
             }
             // The mesh can do without the tokens' first copy.
             None if scope == CopyScope::Access => true,
-            None => state(server).status(&scope).is_some_and(|it| it.behind_since.is_none()),
+            None => state(server)
+                .status(&scope)
+                .is_some_and(|it| it.behind_since.is_none()),
         };
         if !is_current {
             return Ok(false);
@@ -186,9 +214,17 @@ fn store<'a>(
 ) -> BoxFuture<'a, Result<bool, CopyError>> {
     Box::pin(async move {
         let reason = format!("copied from datacenter {source}");
-        let note = (!source.is_empty()).then(|| Box::new(WriteNote { address: None, reason }));
+        let note = (!source.is_empty()).then(|| {
+            Box::new(WriteNote {
+                address: None,
+                reason,
+            })
+        });
         for command in commands {
-            let write = Write { note: note.clone(), ..Write::of_server() };
+            let write = Write {
+                note: note.clone(),
+                ..Write::of_server()
+            };
             let why = match server.write_here(command, write, None).await {
                 Ok(Outcome::Flag(false)) => return Ok(false),
                 Ok(Outcome::Refused(why)) => format!("this datacenter refuses the copies: {why}"),

@@ -41,14 +41,23 @@ async fn ask(
     let (there, view) = (link(server, name).await?, server.view());
     if view.copies().has_begun() {
         let (source, keys) = (server.profile.datacenter.clone(), keys.clone());
-        let call = CopyCall::AwaitWrite { source, keys, write: view.last_erasure() };
-        match there.call(ServerCall::Copies(Box::new(call)), Caller::Anonymous).await {
+        let call = CopyCall::AwaitWrite {
+            source,
+            keys,
+            write: view.last_erasure(),
+        };
+        match there
+            .call(ServerCall::Copies(Box::new(call)), Caller::Anonymous)
+            .await
+        {
             Ok(CallOutcome::Failed(why)) => return Ok(Some(why)),
             Err(ClusterError::UnknownRequest) => {}
             outcome => return outcome.map(|_| None),
         }
     }
-    let report = there.call(ServerCall::Report(keys.to_string()), caller.clone()).await?;
+    let report = there
+        .call(ServerCall::Report(keys.to_string()), caller.clone())
+        .await?;
     let may_copy = matches!(report, CallOutcome::Report(report)
         if report.incomplete || report.key_copies().next().is_some());
     Ok(may_copy.then(|| EARLIER_VERSION.to_owned()))
@@ -69,14 +78,18 @@ pub(super) async fn await_write(
         let now = SiteNow::of(server);
         let copies = now.view.copies();
         now.site().sources().into_iter().any(|(scope, from)| {
-            let Some(CopyScope::Keys(shared)) = scope.shared_with(&wanted) else { return false };
+            let Some(CopyScope::Keys(shared)) = scope.shared_with(&wanted) else {
+                return false;
+            };
             let upstream = copies.streams().get(&scope).map(|stream| &stream.upstream);
             match from == source {
                 true => !copies.seen(&scope).knows(&RowId::Key(shared), write),
                 // It gets the purge from another copy.
                 false => {
                     upstream.is_some_and(|all| all.iter().any(|name| name == source))
-                        && state(server).status(&scope).is_none_or(|it| it.error.is_some())
+                        && state(server)
+                            .status(&scope)
+                            .is_none_or(|it| it.error.is_some())
                 }
             }
         })

@@ -28,8 +28,20 @@ pub(super) async fn change(
         CopyScope::Entries => query::entries(EntryQuery::Copies).query,
         CopyScope::Keys(prefix) => query::kv_list(prefix.clone()).query,
     };
-    let wait = Some(Wait { index: index.max(Index(1)), max: QUIET_TIME_MAX });
-    source.ask(query, Read { wait, ..Read::of(token) }).await.map(drop)
+    let wait = Some(Wait {
+        index: index.max(Index(1)),
+        max: QUIET_TIME_MAX,
+    });
+    source
+        .ask(
+            query,
+            Read {
+                wait,
+                ..Read::of(token)
+            },
+        )
+        .await
+        .map(drop)
 }
 
 pub(super) async fn rows(
@@ -47,20 +59,34 @@ pub(super) async fn rows(
 }
 
 async fn access(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, ClusterError> {
-    let index = source.read(query::own_rules(), Read::of(token)).await?.shared().answer().index;
-    let mut all = EarlierRows { index, ..EarlierRows::default() };
+    let index = source
+        .read(query::own_rules(), Read::of(token))
+        .await?
+        .shared()
+        .answer()
+        .index;
+    let mut all = EarlierRows {
+        index,
+        ..EarlierRows::default()
+    };
     // In this order, no row links to one that is newer than its list.
     for kind in [AclKind::Token, AclKind::Role, AclKind::Policy] {
-        let rows = source.read(query::acl(AclQuery::List(kind)), Read::of(token)).await?;
+        let rows = source
+            .read(query::acl(AclQuery::List(kind)), Read::of(token))
+            .await?;
         let anonymous = rows.iter().filter(|row| row.id == ANONYMOUS_ID);
-        all.origins.extend(anonymous.filter_map(|row| Some(row.token()?.created_ms.to_string())));
-        all.rows.extend(rows.iter().map(|row| CopiedRow::Acl(Arc::new(row.clone()))));
+        all.origins
+            .extend(anonymous.filter_map(|row| Some(row.token()?.created_ms.to_string())));
+        all.rows
+            .extend(rows.iter().map(|row| CopiedRow::Acl(Arc::new(row.clone()))));
     }
     Ok(all)
 }
 
 async fn entries(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, ClusterError> {
-    let rows = source.read(query::entries(EntryQuery::Copies), Read::of(token)).await?;
+    let rows = source
+        .read(query::entries(EntryQuery::Copies), Read::of(token))
+        .await?;
     let trust = source.read(query::trust(), Read::of(token)).await?;
     Ok(EarlierRows {
         rows: rows.iter().cloned().map(CopiedRow::Entry).collect(),
@@ -75,16 +101,24 @@ async fn keys(
     prefix: &Key,
     token: &Caller,
 ) -> Result<EarlierRows, CopyError> {
-    let rows = source.read(query::kv_list(prefix.clone()), Read::of(token)).await;
+    let rows = source
+        .read(query::kv_list(prefix.clone()), Read::of(token))
+        .await;
     let rows = rows.map_err(source_error)?;
     // This needs permission to read the whole prefix. A list leaves keys out silently.
-    let origin = source.read(query::keys_origin(prefix.clone()), Read::of(token)).await;
+    let origin = source
+        .read(query::keys_origin(prefix.clone()), Read::of(token))
+        .await;
     let origin = origin.map_err(source_error)?.of(&rows);
     if rows.shared().answer().is_filtered {
-        return Err(CopyError::Denied("it cannot read all keys of the prefix".to_owned()));
+        return Err(CopyError::Denied(
+            "it cannot read all keys of the prefix".to_owned(),
+        ));
     }
     if origin.cluster.is_empty() {
-        return Err(CopyError::Request("the source changed while it was read".to_owned()));
+        return Err(CopyError::Request(
+            "the source changed while it was read".to_owned(),
+        ));
     }
     Ok(EarlierRows {
         rows: rows.iter().cloned().map(CopiedRow::Key).collect(),

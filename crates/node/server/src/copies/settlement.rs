@@ -24,7 +24,10 @@ pub(super) fn list(
     is_wanted: &dyn Fn(&RowId) -> bool,
 ) -> Differences {
     let datacenter = server.profile.datacenter.clone();
-    Differences { datacenter, ..differences::list(&server.view(), rights, is_wanted) }
+    Differences {
+        datacenter,
+        ..differences::list(&server.view(), rights, is_wanted)
+    }
 }
 
 /// Returns the differences that it has settled.
@@ -38,7 +41,13 @@ pub(super) async fn settle(
         let (mut heads, is_unnamed) = (Vec::new(), settlement.names.is_empty());
         // Without a known difference, the copy may not have compared its rows yet.
         let is_concerned = |scope| chosen.is_empty() || has_any(scope, &chosen);
-        for (scope, stream) in now.view.copies().streams().iter().filter(|it| is_concerned(it.0)) {
+        for (scope, stream) in now
+            .view
+            .copies()
+            .streams()
+            .iter()
+            .filter(|it| is_concerned(it.0))
+        {
             let source = stream.settings.source.clone();
             let of_peers = match is_unnamed {
                 true => heads_of_other_copies(server, scope, &source, caller).await,
@@ -64,14 +73,30 @@ pub(super) async fn settle(
     for (scope, stream) in now.view.copies().streams() {
         let source = &stream.settings.source;
         if settlement.keep == Side::Copy {
-            adopt(server, source, settle::for_source(now.site(), scope, &chosen), caller).await?;
+            adopt(
+                server,
+                source,
+                settle::for_source(now.site(), scope, &chosen),
+                caller,
+            )
+            .await?;
         }
         settle_here(server, scope, source, &chosen, settlement.keep).await?;
     }
-    await_end_of(|| chosen.iter().any(|id| server.view().copies().conflict(id).is_some())).await;
+    await_end_of(|| {
+        chosen
+            .iter()
+            .any(|id| server.view().copies().conflict(id).is_some())
+    })
+    .await;
     if settled.count > 0 {
         let (rows, keep, accessor) = (settled.count, settlement.keep, rights.accessor());
-        tracing::info!(rows, ?keep, accessor, "an operator has settled differences of the copies");
+        tracing::info!(
+            rows,
+            ?keep,
+            accessor,
+            "an operator has settled differences of the copies"
+        );
     }
     Ok(settled)
 }
@@ -104,14 +129,25 @@ async fn await_changes(
     scope: &CopyScope,
     source: &str,
 ) -> Result<SourceHead, CallError> {
-    let cursor = || server.view().copies().streams().get(scope).and_then(|stream| stream.cursor);
+    let cursor = || {
+        server
+            .view()
+            .copies()
+            .streams()
+            .get(scope)
+            .and_then(|stream| stream.cursor)
+    };
     let refusal = |why: &dyn Display| {
         format!(
             "this copy may lack changes of {source}, which -keep=copy would undo: {why}. Nothing \
              was changed"
         )
     };
-    let query = CopyQuery { scope: scope.clone(), after: cursor(), detail: CopyDetail::Position };
+    let query = CopyQuery {
+        scope: scope.clone(),
+        after: cursor(),
+        detail: CopyDetail::Position,
+    };
     let token = SiteNow::of(server).site().token();
     let answer = follow::changes(server, source, query, &token, None).await;
     let way_out = match scope {
@@ -138,8 +174,17 @@ async fn heads_of_other_copies(
     let mut names = arrange::known_datacenters(server);
     names.remove(source);
     let ask = |name: String| async move {
-        let query = CopyQuery { scope: scope.clone(), after: None, detail: CopyDetail::Position };
-        match timeout(DIAL_LONGEST, follow::changes(server, &name, query, caller, None)).await {
+        let query = CopyQuery {
+            scope: scope.clone(),
+            after: None,
+            detail: CopyDetail::Position,
+        };
+        match timeout(
+            DIAL_LONGEST,
+            follow::changes(server, &name, query, caller, None),
+        )
+        .await
+        {
             Ok(Ok(answer)) => Ok(answer.map(|answer| (name, answer.head))),
             Ok(Err(ClusterError::Denied(Denial::Disabled))) => Ok(None),
             Ok(Err(ClusterError::Denied(why))) => Err(SettleError::Token(name, why)),
@@ -156,11 +201,26 @@ async fn adopt(
     commands: Vec<Command>,
     caller: &Caller,
 ) -> Result<(), CallError> {
-    let reason = format!("taken from the copy in datacenter {}", server.profile.datacenter);
-    let note = Some(Box::new(WriteNote { address: None, reason }));
-    let write = Write { caller: caller.clone(), note, ..Source::Http.into() };
+    let reason = format!(
+        "taken from the copy in datacenter {}",
+        server.profile.datacenter
+    );
+    let note = Some(Box::new(WriteNote {
+        address: None,
+        reason,
+    }));
+    let write = Write {
+        caller: caller.clone(),
+        note,
+        ..Source::Http.into()
+    };
     for command in commands {
-        let send = async { link(server, source).await?.propose(command, write.clone()).await };
+        let send = async {
+            link(server, source)
+                .await?
+                .propose(command, write.clone())
+                .await
+        };
         let why = match send.await {
             Ok(Outcome::Refused(Refusal::NotOwner(owner))) => format!("its primary is {owner}"),
             Ok(Outcome::Refused(why)) => why.to_string(),
@@ -182,7 +242,10 @@ async fn settle_here(
 ) -> Result<(), CallError> {
     for _ in 0..ATTEMPTS_MAX {
         let commands = settle::for_copy(SiteNow::of(server).site(), scope, chosen, keep);
-        if store(server, source, commands).await.map_err(|why| why.to_string())? {
+        if store(server, source, commands)
+            .await
+            .map_err(|why| why.to_string())?
+        {
             return Ok(());
         }
     }

@@ -42,7 +42,10 @@ impl CopiesState {
             changed: Notify::new(),
             arranger: Mutex::default(),
             statuses: Mutex::default(),
-            announcement: watch::Sender::new(Announcement { primary, ..Default::default() }),
+            announcement: watch::Sender::new(Announcement {
+                primary,
+                ..Default::default()
+            }),
             lookups: Semaphore::new(LOOKUPS_MAX),
         }
     }

@@ -32,19 +32,32 @@ fn condition(
     (scope, source): (&CopyScope, &str),
     rights: Option<&Rights>,
 ) -> Condition {
-    let status = state(server).status(scope).filter(|status| status.source == source);
+    let status = state(server)
+        .status(scope)
+        .filter(|status| status.source == source);
     // A follower that has not started has checked nothing.
-    let since = status.as_ref().map_or(Some(now.now), |status| status.behind_since);
+    let since = status
+        .as_ref()
+        .map_or(Some(now.now), |status| status.behind_since);
     let error = status.and_then(|status| status.error).map(|why| {
-        let advice = now.site().ignored_setting().filter(|_| !matches!(scope, CopyScope::Keys(_)));
+        let advice = now
+            .site()
+            .ignored_setting()
+            .filter(|_| !matches!(scope, CopyScope::Keys(_)));
         Vec::from_iter([why.text(rights)].into_iter().chain(advice)).join("; ")
     });
     let of_primary = || match scope {
         CopyScope::Keys(_) => None,
         _ => lock(&state(server).arranger).obstacle().map(str::to_owned),
     };
-    let of_roots =
-        || server.profile.calls.mesh.root_error().filter(|_| *scope == CopyScope::Entries);
+    let of_roots = || {
+        server
+            .profile
+            .calls
+            .mesh
+            .root_error()
+            .filter(|_| *scope == CopyScope::Entries)
+    };
     Condition {
         lag: since.map(|since| now.now.saturating_sub(since)),
         failure: of_primary().or(error).or_else(of_roots),
@@ -53,7 +66,11 @@ fn condition(
 
 fn summary(now: &SiteNow, scope: &CopyScope, rights: Option<&Rights>) -> Option<String> {
     let ids = now.view.copies().conflicts(scope).map(|(id, _)| id);
-    differences::summary(&now.view, scope, rights.is_some_and(|it| differences::may_name(it, ids)))
+    differences::summary(
+        &now.view,
+        scope,
+        rights.is_some_and(|it| differences::may_name(it, ids)),
+    )
 }
 
 /// The `Prefix` of a copy in a report.
@@ -67,7 +84,12 @@ fn prefix(scope: &CopyScope) -> String {
 
 /// The rows of a copy, in words.
 pub(super) fn subject(scope: &CopyScope) -> String {
-    Replication { prefix: prefix(scope), ..Replication::default() }.subject().to_owned()
+    Replication {
+        prefix: prefix(scope),
+        ..Replication::default()
+    }
+    .subject()
+    .to_owned()
 }
 
 /// The state of this datacenter, and of its copies that overlap the prefix `wanted`. A caller
@@ -97,8 +119,16 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
         let Condition { lag, failure } = condition(server, &now, (&scope, &source), rights);
         let failure = failure.or_else(|| others_failure.take());
         let problems = failure.into_iter().chain(summary(&now, &scope, rights));
-        let (lag_ms, error) = (lag.map_or(0, |lag| whole_ms(lag).max(1)), Vec::from_iter(problems));
-        replication.push(Replication { prefix, source, lag_ms, error: error.join("; ") });
+        let (lag_ms, error) = (
+            lag.map_or(0, |lag| whole_ms(lag).max(1)),
+            Vec::from_iter(problems),
+        );
+        replication.push(Replication {
+            prefix,
+            source,
+            lag_ms,
+            error: error.join("; "),
+        });
     }
     DatacenterReport {
         has_leader: server.contact().known_leader,
@@ -138,8 +168,14 @@ pub(crate) fn is_primary_disputed(server: &Server) -> bool {
 /// The copies are late while one of these servers leads.
 fn failure_of_others(server: &Server, may_name: bool) -> Option<String> {
     let names = Some(arrange::servers_with_bad_token(server)).filter(|it| !it.is_empty())?;
-    let place = if may_name { names.join(", ") } else { "another server".to_owned() };
-    Some(format!("acl.tokens.replication does not work on {place}: see the log there"))
+    let place = if may_name {
+        names.join(", ")
+    } else {
+        "another server".to_owned()
+    };
+    Some(format!(
+        "acl.tokens.replication does not work on {place}: see the log there"
+    ))
 }
 
 /// Without access control, datacenters may each be their own primary. There, it matters only after
@@ -153,7 +189,9 @@ fn names_primary(server: &Server, now: &SiteNow) -> bool {
 /// None if no comparable server of another datacenter names a primary.
 fn is_disputed(server: &Server, now: &SiteNow) -> Option<bool> {
     let others = arrange::other_members(server);
-    let living = others.iter().filter(|member| member.status == MemberStatus::Alive);
+    let living = others
+        .iter()
+        .filter(|member| member.status == MemberStatus::Alive);
     let alike = living.filter(|member| has_acl(member) == now.settings.has_acl);
     let named = alike.filter_map(|member| member.tags.get(PRIMARY));
     let disputes = named.map(|name| name != now.site().primary()).max();
@@ -162,7 +200,9 @@ fn is_disputed(server: &Server, now: &SiteNow) -> Option<bool> {
 
 /// None without access control.
 pub fn primary(now: &SiteNow) -> Option<String> {
-    now.settings.has_acl.then(|| now.site().primary().to_owned())
+    now.settings
+        .has_acl
+        .then(|| now.site().primary().to_owned())
 }
 
 /// Rows that differ leave it running, because all others are copied.
@@ -173,8 +213,14 @@ pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus 
         return ReplicationStatus::default();
     }
     let (primary, has_all_tokens) = (site.primary().to_owned(), !site.lacks_tokens());
-    let mut shown = ReplicationStatus { primary, has_all_tokens, ..Default::default() };
-    let status = state(server).status(&scope).filter(|status| status.source == shown.primary);
+    let mut shown = ReplicationStatus {
+        primary,
+        has_all_tokens,
+        ..Default::default()
+    };
+    let status = state(server)
+        .status(&scope)
+        .filter(|status| status.source == shown.primary);
     let Some(status) = status else { return shown };
     (shown.policy_index, shown.role_index) = (status.index.0, status.index.0);
     shown.token_index = if has_all_tokens { status.index.0 } else { 0 };
@@ -183,7 +229,12 @@ pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus 
         (shown.last_error_ms, shown.error) = (at_ms, why.text(rights));
     }
     let differences = summary(&now, &scope, rights);
-    let is_foreign = now.view.copies().streams().get(&scope).is_some_and(|it| it.is_foreign);
+    let is_foreign = now
+        .view
+        .copies()
+        .streams()
+        .get(&scope)
+        .is_some_and(|it| it.is_foreign);
     let failure = condition(server, &now, (&scope, &status.source), rights).failure;
     match failure.or(differences.clone().filter(|_| is_foreign)) {
         Some(why) => {
@@ -191,7 +242,9 @@ pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus 
             shown.error = why;
         }
         None => {
-            shown.last_error_ms = shown.last_error_ms.min(shown.last_success_ms.saturating_sub(1));
+            shown.last_error_ms = shown
+                .last_error_ms
+                .min(shown.last_success_ms.saturating_sub(1));
             shown.error = differences.unwrap_or(shown.error);
         }
     }
@@ -204,16 +257,28 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
         let now = SiteNow::of(&server);
         if let Some(is_disputed) = is_disputed(&server, &now) {
             let (labels, value) = (Vec::new(), is_disputed.into());
-            gauges.push(ComputedGauge { name: "copies.primary_disputed", labels, value });
+            gauges.push(ComputedGauge {
+                name: "copies.primary_disputed",
+                labels,
+                value,
+            });
         }
         for (scope, source) in now.site().sources() {
             let Condition { lag, failure } = condition(&server, &now, (&scope, &source), None);
             let labels = vec![("copy", subject(&scope)), ("source", source)];
-            let mut put =
-                |name, value| gauges.push(ComputedGauge { name, labels: labels.clone(), value });
+            let mut put = |name, value| {
+                gauges.push(ComputedGauge {
+                    name,
+                    labels: labels.clone(),
+                    value,
+                })
+            };
             put("copies.lag", lag.unwrap_or_default().as_secs_f64());
             put("copies.failing", failure.is_some().into());
-            put("copies.differences", count_as_f64(now.view.copies().conflicts(&scope).count()));
+            put(
+                "copies.differences",
+                count_as_f64(now.view.copies().conflicts(&scope).count()),
+            );
         }
     });
 }

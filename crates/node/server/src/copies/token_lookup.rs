@@ -60,22 +60,33 @@ pub async fn look_up(server: &Server, caller: &Caller) {
 }
 
 fn is_following(server: &Server) -> bool {
-    state(server).status(&CopyScope::Access).is_some_and(|status| status.error.is_none())
+    state(server)
+        .status(&CopyScope::Access)
+        .is_some_and(|status| status.error.is_none())
 }
 
 async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
     let primary = SiteNow::of(server).site().primary().to_owned();
-    let query = CopyQuery { scope: CopyScope::Access, after: None, detail: CopyDetail::OwnToken };
+    let query = CopyQuery {
+        scope: CopyScope::Access,
+        after: None,
+        detail: CopyDetail::OwnToken,
+    };
     loop {
         let has_begun = server.view().copies().has_begun();
         let answer = match has_begun {
-            true => follow::changes(server, &primary, query.clone(), caller, None).await.ok()?,
+            true => follow::changes(server, &primary, query.clone(), caller, None)
+                .await
+                .ok()?,
             false => None,
         };
         let mut earlier = None;
         if answer.is_none() {
             let there: Arc<dyn Cluster> = link(server, &primary).await.ok()?;
-            let rows = there.read(query::acl(AclQuery::OwnToken), Read::of(caller)).await.ok()?;
+            let rows = there
+                .read(query::acl(AclQuery::OwnToken), Read::of(caller))
+                .await
+                .ok()?;
             earlier = rows.first().cloned();
         }
         loop {

@@ -56,7 +56,9 @@ pub async fn write(
             // The method is gone. The refusal only tells the caller that some tokens still work.
             return Ok(refused(remaining.to_string()));
         }
-        let Outcome::Refused(Refusal::NotOwner(primary)) = &outcome else { return Ok(outcome) };
+        let Outcome::Refused(Refusal::NotOwner(primary)) = &outcome else {
+            return Ok(outcome);
+        };
         match sender {
             WriteSender::Secondary => return Ok(outcome),
             // It was planned for this datacenter's entries, so its author must plan again.
@@ -82,11 +84,16 @@ async fn attempt(
     let (route, primary) = {
         let now = SiteNow::of(server);
         let is_own = |id: &_| state(server).is_own(&now.view, id);
-        (route(now.site(), command, &write.caller, &is_own), now.site().primary().to_owned())
+        (
+            route(now.site(), command, &write.caller, &is_own),
+            now.site().primary().to_owned(),
+        )
     };
     let here = async || {
         token_lookup::look_up(server, &write.caller).await;
-        server.write_here(command.clone(), write.clone(), origin).await
+        server
+            .write_here(command.clone(), write.clone(), origin)
+            .await
     };
     let origin_of_moved = origin.filter(|_| route == Route::Primary);
     if let Some(outcome) = origin_of_moved.and_then(|it| earlier_outcome(&server.view(), &it)) {
@@ -99,7 +106,11 @@ async fn attempt(
         Route::Primary => pass_on(server, primary, command, write, origin).await,
         Route::PrimaryAndHere => {
             let outcome = here().await?;
-            let _ = timeout(COPY_WAIT_MAX, pass_on(server, primary, command, write, origin)).await;
+            let _ = timeout(
+                COPY_WAIT_MAX,
+                pass_on(server, primary, command, write, origin),
+            )
+            .await;
             Ok(outcome)
         }
     }
@@ -112,12 +123,18 @@ async fn pass_on(
     write: &Write,
     origin: Option<Origin>,
 ) -> Result<Outcome, ClusterError> {
-    let write = Write { datacenter: None, ..write.clone() };
+    let write = Write {
+        datacenter: None,
+        ..write.clone()
+    };
     let mut hops = 0;
     loop {
         hops += 1;
         let send = async {
-            link(server, &primary).await?.pass_on(command.clone(), write.clone(), origin).await
+            link(server, &primary)
+                .await?
+                .pass_on(command.clone(), write.clone(), origin)
+                .await
         };
         match send.await {
             Err(
@@ -147,7 +164,9 @@ async fn pass_on(
 
 /// Waits for the copy of a write, so that the caller's next request finds it.
 async fn await_copy(server: &Server, command: &Command, outcome: &Outcome) {
-    let Command::Acl(change) = command else { return };
+    let Command::Acl(change) = command else {
+        return;
+    };
     let lacks_tokens = SiteNow::of(server).site().lacks_tokens();
     let is_copied = |held: &AclTables| match (change, outcome) {
         (AclCommand::Delete(kind, id), Outcome::Flag(true)) => held.get(*kind, id).is_none(),

@@ -26,8 +26,9 @@ use super::Home;
 /// works would be called broken.
 const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
 /// The time for a connection to a server, for its own tests, and for the messages in between.
-const ASK_TIME_MAX: Duration =
-    DIAL_TIME_MAX.saturating_mul(2).saturating_add(Duration::from_secs(1));
+const ASK_TIME_MAX: Duration = DIAL_TIME_MAX
+    .saturating_mul(2)
+    .saturating_add(Duration::from_secs(1));
 /// A copy that lags longer counts as broken.
 const LAG_S_MAX: u64 = 15;
 /// The links that a connection passes, in order.
@@ -43,27 +44,49 @@ struct Direction<'a> {
 impl Direction<'_> {
     fn result(self, link: Link, state: LinkState, detail: impl Into<String>) -> LinkTest {
         let (from, to) = (self.from.to_owned(), self.to.to_owned());
-        LinkTest { from, to, link, state, detail: detail.into() }
+        LinkTest {
+            from,
+            to,
+            link,
+            state,
+            detail: detail.into(),
+        }
     }
 
     fn untested(self, why: &str) -> Vec<LinkTest> {
         let links = [Link::Gossip].into_iter().chain(STAGES);
-        links.map(|link| self.result(link, LinkState::Untested, why)).collect()
+        links
+            .map(|link| self.result(link, LinkState::Untested, why))
+            .collect()
     }
 }
 
 /// The tests of all servers of both datacenters.
 pub async fn test_all(server: &Home<'_>, other: &str, caller: &Caller) -> Vec<LinkTest> {
     let home = server.datacenter;
-    let (out, back) = (Direction { from: home, to: other }, Direction { from: other, to: home });
+    let (out, back) = (
+        Direction {
+            from: home,
+            to: other,
+        },
+        Direction {
+            from: other,
+            to: home,
+        },
+    );
     let (there, access) = match find(server, out).await {
         Ok(found) => found,
         Err(test) => return vec![test],
     };
     let view = &server.view;
-    let peers = view.current_servers().filter(|row| row.raft_id != server.raft_id);
+    let peers = view
+        .current_servers()
+        .filter(|row| row.raft_id != server.raft_id);
     let peers = peers.map(|row| (out, row.name.to_string(), row.address.clone()));
-    let remote = there.servers.iter().map(|it| (back, it.node.clone(), it.address.to_string()));
+    let remote = there
+        .servers
+        .iter()
+        .map(|it| (back, it.node.clone(), it.address.to_string()));
     let asked = Vec::from_iter(peers.chain(remote).map(|(way, node, address)| async move {
         let asked = timeout(ASK_TIME_MAX, ask_server(access, way, home, &address)).await;
         match asked.map_err(io::Error::from).flatten() {
@@ -71,27 +94,50 @@ pub async fn test_all(server: &Home<'_>, other: &str, caller: &Caller) -> Vec<Li
             Err(error) => way.untested(&format!("cannot ask {node}: {error}")),
         }
     }));
-    let (own, others, data) =
-        tokio::join!(test_own(server, other), join_all(asked), test_data(server, out, caller));
-    [test_names(server, out), own, test_names(server, back), others.concat(), data].concat()
+    let (own, others, data) = tokio::join!(
+        test_own(server, other),
+        join_all(asked),
+        test_data(server, out, caller)
+    );
+    [
+        test_names(server, out),
+        own,
+        test_names(server, back),
+        others.concat(),
+        data,
+    ]
+    .concat()
 }
 
 /// A broken link, if several clusters use the name of the datacenter at its end.
 fn test_names(server: &Home<'_>, way: Direction<'_>) -> Vec<LinkTest> {
-    let conflicts = server.wan.map(|(pool, _)| pool.name_conflicts()).unwrap_or_default();
-    let shared = conflicts.iter().filter(|conflict| conflict.is_about(way.to));
-    shared.map(|why| way.result(Link::Gossip, LinkState::Broken, why.to_string())).collect()
+    let conflicts = server
+        .wan
+        .map(|(pool, _)| pool.name_conflicts())
+        .unwrap_or_default();
+    let shared = conflicts
+        .iter()
+        .filter(|conflict| conflict.is_about(way.to));
+    shared
+        .map(|why| way.result(Link::Gossip, LinkState::Broken, why.to_string()))
+        .collect()
 }
 
 /// The tests of this server's links to each server of another datacenter.
 pub async fn test_own(server: &Home<'_>, other: &str) -> Vec<LinkTest> {
-    let way = Direction { from: server.datacenter, to: other };
+    let way = Direction {
+        from: server.datacenter,
+        to: other,
+    };
     let Ok(_turn) = server.state.link_tests.try_acquire() else {
         return way.untested("too many tests run at once");
     };
     match find(server, way).await {
         Ok((there, access)) => {
-            let tests = there.servers.iter().map(|peer| test_peer(server, access, way, peer));
+            let tests = there
+                .servers
+                .iter()
+                .map(|peer| test_peer(server, access, way, peer));
             join_all(tests).await.concat()
         }
         Err(test) => vec![test],
@@ -103,12 +149,24 @@ async fn find<'a>(
     server: &Home<'a>,
     way: Direction<'_>,
 ) -> Result<(Datacenter, &'a PortAccess), LinkTest> {
-    let broken =
-        |why| way.result(Link::Gossip, LinkState::Broken, format!("{} {why}", node(server)));
-    let Some((pool, access)) = server.wan else {
-        return Err(broken("is not in the WAN pool: check ports.serf_wan".to_owned()));
+    let broken = |why| {
+        way.result(
+            Link::Gossip,
+            LinkState::Broken,
+            format!("{} {why}", node(server)),
+        )
     };
-    if let Some(found) = pool.datacenters().await.into_iter().find(|it| it.is_named(way.to)) {
+    let Some((pool, access)) = server.wan else {
+        return Err(broken(
+            "is not in the WAN pool: check ports.serf_wan".to_owned(),
+        ));
+    };
+    if let Some(found) = pool
+        .datacenters()
+        .await
+        .into_iter()
+        .find(|it| it.is_named(way.to))
+    {
         return Ok((found, access));
     }
     let cause = match pool.join_failure() {
@@ -148,10 +206,19 @@ async fn test_peer(
 
 /// Other servers pass gossip on, so a member can be alive although this one cannot reach it.
 async fn test_gossip(server: &Home<'_>, way: Direction<'_>, peer: &WanServer) -> LinkTest {
-    let members = server.wan.map(|(pool, _)| pool.members_in(way.to)).unwrap_or_default();
-    let member = members.iter().find(|it| *it.name == format!("{}.{}", peer.node, way.to));
+    let members = server
+        .wan
+        .map(|(pool, _)| pool.members_in(way.to))
+        .unwrap_or_default();
+    let member = members
+        .iter()
+        .find(|it| *it.name == format!("{}.{}", peer.node, way.to));
     let Some(address) = member.map(|it| it.address) else {
-        return way.result(Link::Gossip, LinkState::Untested, format!("{} has left", peer.node));
+        return way.result(
+            Link::Gossip,
+            LinkState::Untested,
+            format!("{} has left", peer.node),
+        );
     };
     let ends = format!("{} to {} at {address}", node(server), peer.node);
     let why = match in_time(TcpStream::connect(address)).await {
@@ -179,7 +246,8 @@ fn broken_stage(error: &io::Error) -> Link {
 
 fn node(server: &Home<'_>) -> String {
     let view = &server.view;
-    view.server(server.raft_id).map_or("this server".to_owned(), |row| row.name.to_string())
+    view.server(server.raft_id)
+        .map_or("this server".to_owned(), |row| row.name.to_string())
 }
 
 /// Lets the server at an address run its own tests.
@@ -191,7 +259,11 @@ async fn ask_server(
 ) -> io::Result<Vec<LinkTest>> {
     let OpenConnection { mut stream, .. } = access.dial_in(way.from, address).await?;
     let (process, datacenter) = (random_u64(), way.from.to_owned());
-    let greeting = Greeting { process, node: format!("a server of {home}"), datacenter };
+    let greeting = Greeting {
+        process,
+        node: format!("a server of {home}"),
+        datacenter,
+    };
     let hop = (way.from != home).then_some(Hop::FromServer);
     if let Some(refusal) = greet(&mut stream, &greeting, hop).await? {
         return Err(io::Error::other(refusal));
@@ -209,37 +281,63 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
         let there = federation.cluster(out.to).await?;
         let rights = there.rights(caller.clone(), Consistency::Stale);
-        match tokio::join!(there.call(ServerCall::Report(String::new()), caller.clone()), rights) {
+        match tokio::join!(
+            there.call(ServerCall::Report(String::new()), caller.clone()),
+            rights
+        ) {
             (Ok(CallOutcome::Report(report)), rights) => Ok((report, rights.err())),
             (outcome, _) => Err(outcome.err().unwrap_or(ClusterError::UnknownRequest)),
         }
     };
     // The caller may read all of it: it has operator:read here.
-    let own = match server.cluster.call(ServerCall::Report(String::new()), Caller::Server).await {
+    let own = match server
+        .cluster
+        .call(ServerCall::Report(String::new()), Caller::Server)
+        .await
+    {
         Ok(CallOutcome::Report(report)) => report,
         _ => DatacenterReport::default(),
     };
     let mut tests = copy_results(out, &own);
-    let back = Direction { from: out.to, to: out.from };
+    let back = Direction {
+        from: out.to,
+        to: out.from,
+    };
     let (report, refusal) = match timeout(ASK_TIME_MAX, ask).await {
         Ok(Ok(answer)) => answer,
         result => {
             let is_old = matches!(result, Ok(Err(ClusterError::UnknownRequest)));
-            let why = if is_old { "runs an earlier version" } else { "does not answer requests" };
+            let why = if is_old {
+                "runs an earlier version"
+            } else {
+                "does not answer requests"
+            };
             let why = format!("{} {why}", out.to);
-            let links = [(out, Link::Primary), (out, Link::Token), (back, Link::Replication)];
+            let links = [
+                (out, Link::Primary),
+                (out, Link::Token),
+                (back, Link::Replication),
+            ];
             tests.extend(links.map(|(way, link)| way.result(link, LinkState::Untested, &why)));
             return tests;
         }
     };
     let named = |name: &str| if name.is_empty() { "none" } else { name }.to_owned();
-    let members = server.wan.map(|(pool, _)| pool.members_in(out.to)).unwrap_or_default();
+    let members = server
+        .wan
+        .map(|(pool, _)| pool.members_in(out.to))
+        .unwrap_or_default();
     let (has_acl_here, has_acl_there) = (server.primary.is_some(), members.iter().any(has_acl));
     // Without access control, a primary counts only if both name one.
     let are_named = !own.primary.is_empty() && !report.primary.is_empty();
     let are_compared = are_named && !has_acl_here && !has_acl_there;
-    let [here, there] = [(&own, has_acl_here), (&report, has_acl_there)]
-        .map(|(it, has_acl)| if has_acl || are_compared { it.primary.as_str() } else { "" });
+    let [here, there] = [(&own, has_acl_here), (&report, has_acl_there)].map(|(it, has_acl)| {
+        if has_acl || are_compared {
+            it.primary.as_str()
+        } else {
+            ""
+        }
+    });
     tests.push(match (here.is_empty(), here == there) {
         (true, true) => out.result(Link::Primary, LinkState::Unused, ""),
         (false, true) => out.result(Link::Primary, LinkState::Ok, ""),
@@ -266,18 +364,28 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
 /// The results for what a datacenter copies from the other one.
 fn copy_results(way: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> {
     let result = |state, detail| way.result(Link::Replication, state, detail);
-    let copies = report.replication.iter().filter(|copy| copy.source == way.to).map(|copy| {
-        let (subject, lag_s) = (copy.subject(), copy.lag_ms.div_ceil(1000));
-        match copy.error.as_str() {
-            "" if lag_s <= LAG_S_MAX => {
-                result(LinkState::Ok, format!("{subject}, {lag_s} s behind"))
+    let copies = report
+        .replication
+        .iter()
+        .filter(|copy| copy.source == way.to)
+        .map(|copy| {
+            let (subject, lag_s) = (copy.subject(), copy.lag_ms.div_ceil(1000));
+            match copy.error.as_str() {
+                "" if lag_s <= LAG_S_MAX => {
+                    result(LinkState::Ok, format!("{subject}, {lag_s} s behind"))
+                }
+                "" => result(LinkState::Broken, format!("{subject}, {lag_s} s behind")),
+                error => result(
+                    LinkState::Broken,
+                    format!("{subject}, {lag_s} s behind: {error}"),
+                ),
             }
-            "" => result(LinkState::Broken, format!("{subject}, {lag_s} s behind")),
-            error => result(LinkState::Broken, format!("{subject}, {lag_s} s behind: {error}")),
-        }
-    });
+        });
     let rest = match report.incomplete {
-        true => result(LinkState::Untested, "your token cannot read some prefixes".to_owned()),
+        true => result(
+            LinkState::Untested,
+            "your token cannot read some prefixes".to_owned(),
+        ),
         false => result(LinkState::Unused, String::new()),
     };
     let tests = Vec::from_iter(copies);
@@ -294,7 +402,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_link_is_broken_only_if_it_is_too_slow_for_requests() {
         let margin = Duration::from_millis(10);
-        for (time, works) in [(DIAL_LONGEST - margin, true), (DIAL_LONGEST + margin, false)] {
+        for (time, works) in [
+            (DIAL_LONGEST - margin, true),
+            (DIAL_LONGEST + margin, false),
+        ] {
             let dial = async {
                 let _ = timeout(time, pending::<()>()).await;
                 Ok(())

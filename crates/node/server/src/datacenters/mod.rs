@@ -38,7 +38,9 @@ pub struct DatacenterState {
 
 impl Default for DatacenterState {
     fn default() -> DatacenterState {
-        DatacenterState { link_tests: Semaphore::new(LINK_TESTS_MAX) }
+        DatacenterState {
+            link_tests: Semaphore::new(LINK_TESTS_MAX),
+        }
     }
 }
 
@@ -63,9 +65,13 @@ pub(super) enum RemovalError {
 /// The other datacenters whose servers have not all left the WAN pool.
 pub(super) fn in_wan_pool(home: &Home<'_>) -> WanDatacenters {
     let mut names = WanDatacenters::default();
-    let Some((wan, _)) = home.wan else { return names };
+    let Some((wan, _)) = home.wan else {
+        return names;
+    };
     for member in wan.members_outside(home.datacenter) {
-        let Some(name) = member.tags.get("dc") else { continue };
+        let Some(name) = member.tags.get("dc") else {
+            continue;
+        };
         names.all.insert(name.to_owned());
         if member.status == MemberStatus::Alive {
             names.alive.insert(name.to_owned());
@@ -87,11 +93,16 @@ pub(super) async fn remove(home: &Home<'_>, name: &str) -> Result<(), RemovalErr
     if members.is_empty() && !home.view.connect().ledger().datacenters.contains_key(name) {
         return Err(RemovalError::Unknown);
     }
-    if let Some(member) = members.iter().find(|member| member.status == MemberStatus::Alive) {
+    if let Some(member) = members
+        .iter()
+        .find(|member| member.status == MemberStatus::Alive)
+    {
         return Err(RemovalError::Alive(member.name.to_string()));
     }
     for member in members {
-        pool.force_leave(&member.name, true).await.ok_or(RemovalError::Stopping)?;
+        pool.force_leave(&member.name, true)
+            .await
+            .ok_or(RemovalError::Stopping)?;
     }
     tracing::info!(datacenter = name, "removed a datacenter");
     Ok(())

@@ -54,15 +54,25 @@ pub(super) fn site<'a>(server: &dyn MeshHost, view: &'a View) -> CaSite<'a> {
 }
 
 pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
-    let CaSettings { lifetimes, intermediate_ttl, .. } = settings(server, view);
+    let CaSettings {
+        lifetimes,
+        intermediate_ttl,
+        ..
+    } = settings(server, view);
     let [intermediate, leaf, root] = [intermediate_ttl, lifetimes.leaf, lifetimes.root]
         .map(|time| GoDuration::from(time).to_string().replace("h0m0s", "h"));
-    let defaults =
-        [("IntermediateCertTTL", intermediate), ("LeafCertTTL", leaf), ("RootCertTTL", root)];
+    let defaults = [
+        ("IntermediateCertTTL", intermediate),
+        ("LeafCertTTL", leaf),
+        ("RootCertTTL", root),
+    ];
     let defaults = RawConfig::from_iter(defaults.map(|(key, time)| (key.to_owned(), time.into())));
     // The settings are older than any root that they have made.
-    let created =
-        view.connect().roots().first().map_or(1, |root| root.create_index.0.saturating_sub(1));
+    let created = view
+        .connect()
+        .roots()
+        .first()
+        .map_or(1, |root| root.create_index.0.saturating_sub(1));
     let config = stored_config(view).unwrap_or(defaults);
     let shown = json!({
         "Provider": "consul",
@@ -91,9 +101,21 @@ pub(super) async fn configure(
     let root = if is_same || new.private_key.is_empty() {
         None
     } else {
-        Some(new.new_root(rotation::active_root(&view)?).map_err(|why| failed(&why))?)
+        Some(
+            new.new_root(rotation::active_root(&view)?)
+                .map_err(|why| failed(&why))?,
+        )
     };
-    change(server, &view, MeshCa { config: Some(config), ..view.mesh_ca().clone() }, root).await?;
+    change(
+        server,
+        &view,
+        MeshCa {
+            config: Some(config),
+            ..view.mesh_ca().clone()
+        },
+        root,
+    )
+    .await?;
     if let Some(why) = CaSettings::warning(&fields) {
         tracing::warn!("{why}");
     }
@@ -103,7 +125,10 @@ pub(super) async fn configure(
 /// Makes a root with a new key.
 pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
     let view = newest_view(server).await?;
-    let settings = CaSettings { private_key: String::new(), ..settings(server, &view) };
+    let settings = CaSettings {
+        private_key: String::new(),
+        ..settings(server, &view)
+    };
     if !settings.root_cert.is_empty() {
         return Err(
             "the CA has your own RootCert: set a new one with `tribune connect ca set-config`"
@@ -133,7 +158,7 @@ async fn change(
         }
         if roots.iter().any(|earlier| earlier.id == new.id) {
             return Err(
-                "this RootCert was replaced, and cannot sign again: create a new one".into()
+                "this RootCert was replaced, and cannot sign again: create a new one".into(),
             );
         }
         check_primary_can_sign(server, view).await?;
@@ -165,7 +190,11 @@ async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<()
         return Err(why.into());
     };
     let secondary = &server.mesh().settings.datacenter;
-    let received = PrimaryReport { primary, secondary, report: &report };
+    let received = PrimaryReport {
+        primary,
+        secondary,
+        report: &report,
+    };
     Ok(chains::check_new_key(site(server, view), received)?)
 }
 
@@ -181,7 +210,11 @@ async fn cross_sign(
         return Ok(String::new());
     };
     let plan = |view: &View| {
-        chains::plan_rotation(site(server, view), &server.wan_datacenters(), signature.clone())
+        chains::plan_rotation(
+            site(server, view),
+            &server.wan_datacenters(),
+            signature.clone(),
+        )
     };
     let lagging = match plan(&server.state()) {
         Ok(chain) => return Ok(chain),
@@ -198,10 +231,21 @@ pub(super) async fn store(
     ca: MeshCa,
     root: Option<CaRoot>,
 ) -> Result<(), MeshError> {
-    let change = CaChange { checked_at: view.connect().index, ca, root };
-    let is_stored =
-        propose(server, Command::Connect(ConnectCommand::Change(change.into()))).await?;
-    if is_stored { Ok(()) } else { Err("the CA was changed at the same time: try again".into()) }
+    let change = CaChange {
+        checked_at: view.connect().index,
+        ca,
+        root,
+    };
+    let is_stored = propose(
+        server,
+        Command::Connect(ConnectCommand::Change(change.into())),
+    )
+    .await?;
+    if is_stored {
+        Ok(())
+    } else {
+        Err("the CA was changed at the same time: try again".into())
+    }
 }
 
 /// The newest state. A datacenter that has become the primary first makes its root. Until all its
@@ -209,7 +253,9 @@ pub(super) async fn store(
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
     let is_due = server.site().site().is_primary() && view.system().level >= LEVEL_COPIES;
-    let Some(held) = view.mesh_ca().primary.as_ref().filter(|_| is_due) else { return Ok(view) };
+    let Some(held) = view.mesh_ca().primary.as_ref().filter(|_| is_due) else {
+        return Ok(view);
+    };
     promotion::inherit(server, &view, held).await?;
     Ok(newest_view(server).await?)
 }
@@ -222,13 +268,19 @@ pub(super) fn rotation_spread(server: &dyn MeshHost) -> Duration {
 }
 
 fn signing_time(settings: &CaSettings) -> Duration {
-    Duration::try_from_secs_f64(settings.leaves_per_s.recip()).unwrap_or_default().min(10 * BURST)
+    Duration::try_from_secs_f64(settings.leaves_per_s.recip())
+        .unwrap_or_default()
+        .min(10 * BURST)
 }
 
 /// Counts one signature against `CSRMaxPerSecond`. False if the limit allows none now.
 pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
     let interval = signing_time(&settings(server, &server.state()));
-    let mut until = server.mesh().signing_until.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut until = server
+        .mesh()
+        .signing_until
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     let now = Instant::now();
     let start = until.map_or(now, |until| until.max(now));
     let has_room = start <= now + BURST;
@@ -240,7 +292,11 @@ pub(super) async fn sign_leaf(
     server: &dyn MeshHost,
     request: &LeafRequest,
 ) -> Result<MeshOutcome, MeshError> {
-    let LeafRequest { service, host_names, signing_request } = request;
+    let LeafRequest {
+        service,
+        host_names,
+        signing_request,
+    } = request;
     if !(1..=NAME_BYTES_MAX).contains(&service.len()) {
         return Err(format!("the name of a service needs 1 to {NAME_BYTES_MAX} bytes").into());
     }
@@ -251,7 +307,10 @@ pub(super) async fn sign_leaf(
     let own = rotation::active_root(&view)?;
     let trust = view.trust();
     let gateway = view.entries().find::<IngressGateway>(service);
-    let listed = gateway.as_ref().map(gateway::host_names).unwrap_or_default();
+    let listed = gateway
+        .as_ref()
+        .map(gateway::host_names)
+        .unwrap_or_default();
     let is_allowed = |name: &&String| {
         listed.contains(name) || gateway.is_some() && name.starts_with("*.ingress.")
     };
@@ -269,7 +328,7 @@ pub(super) async fn sign_leaf(
         let why = server.mesh().last_root_error();
         let why = why.as_ref().map_or("see the leader's log", |(_, why)| why);
         return Err(
-            format!("the primary datacenter has not signed this one's CA yet: {why}").into()
+            format!("the primary datacenter has not signed this one's CA yet: {why}").into(),
         );
     };
     let identity = ServiceIdentity {
@@ -282,15 +341,30 @@ pub(super) async fn sign_leaf(
     let (domain, datacenters) = (&server.mesh().settings.domain, server.datacenter_names());
     let is_of_server = |name: &str| gateway::is_name_of_server(name, domain, &datacenters);
     let spec = LeafSpec {
-        common_name: format!("{short:.36}.svc.default.{:.8}.consul", identity.trust_domain),
-        dns_names: host_names.iter().filter(|name| !is_of_server(name)).cloned().collect(),
+        common_name: format!(
+            "{short:.36}.svc.default.{:.8}.consul",
+            identity.trust_domain
+        ),
+        dns_names: host_names
+            .iter()
+            .filter(|name| !is_of_server(name))
+            .cloned()
+            .collect(),
         uri: Some(identity.to_string()),
         valid_for: settings(server, &view).lifetimes.leaf,
         ..LeafSpec::default()
     };
     ledger::hold_root(server, &view, LeafKind::Service).await;
-    let pem = signing::sign(&signing::authority(own, certificate)?, &spec, signing_request)?;
-    Ok(MeshOutcome::Signed { pem, trust, index: view.index() })
+    let pem = signing::sign(
+        &signing::authority(own, certificate)?,
+        &spec,
+        signing_request,
+    )?;
+    Ok(MeshOutcome::Signed {
+        pem,
+        trust,
+        index: view.index(),
+    })
 }
 
 pub(super) async fn sign_intermediate(
@@ -303,13 +377,26 @@ pub(super) async fn sign_intermediate(
     }
     let root = rotation::active_root(&view)?;
     let spec = LeafSpec {
-        common_name: format!("{INTERMEDIATE_NAME_START}{:08x}.consul.ca", random_u64() >> 32),
-        uri: Some(format!("spiffe://{}", signing::trust_domain(&root.root_cert))),
+        common_name: format!(
+            "{INTERMEDIATE_NAME_START}{:08x}.consul.ca",
+            random_u64() >> 32
+        ),
+        uri: Some(format!(
+            "spiffe://{}",
+            signing::trust_domain(&root.root_cert)
+        )),
         used_by: LeafUse::Intermediate,
         valid_for: settings(server, &view).intermediate_ttl,
         ..LeafSpec::default()
     };
     let pem = signing::sign(&signing::authority(root, &root.root_cert)?, &spec, request)?;
-    tracing::info!(name = spec.common_name, "signed the CA of another datacenter");
-    Ok(MeshOutcome::Signed { pem, trust: view.trust(), index: view.index() })
+    tracing::info!(
+        name = spec.common_name,
+        "signed the CA of another datacenter"
+    );
+    Ok(MeshOutcome::Signed {
+        pem,
+        trust: view.trust(),
+        index: view.index(),
+    })
 }

@@ -23,13 +23,18 @@ const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A cluster that cannot write, as in standby or with full disks, must still sign. It cannot retire
 /// a root meanwhile, and its leader fills the hold up once it can write again.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
-    let Some(command) = holds::before_signing(ca::site(server, view), kind) else { return };
+    let Some(command) = holds::before_signing(ca::site(server, view), kind) else {
+        return;
+    };
     let why = match timeout(HOLD_WAIT_MAX, write(server, vec![command])).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
         Err(elapsed) => elapsed.to_string(),
     };
-    tracing::debug!(why, "cannot record that a new certificate depends on its root");
+    tracing::debug!(
+        why,
+        "cannot record that a new certificate depends on its root"
+    );
 }
 
 /// Asks these datacenters for their reports, and records which of them have the active root.
@@ -41,8 +46,11 @@ pub(super) async fn survey(
         let report = ask_for_report(server, &name).await?;
         Some((name, report))
     };
-    let reports: Reports =
-        join_all(names.into_iter().map(ask)).await.into_iter().flatten().collect_map();
+    let reports: Reports = join_all(names.into_iter().map(ask))
+        .await
+        .into_iter()
+        .flatten()
+        .collect_map();
     let commands = datacenters::writes_to_confirm(ca::site(server, &server.state()), &reports);
     write(server, commands).await?;
     Ok(reports)
@@ -54,7 +62,11 @@ pub(super) async fn ask_for_report(server: &dyn MeshHost, name: &str) -> Option<
         Ok(MeshOutcome::RootReport(report)) => Some(*report),
         Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {
             let read = async {
-                server.link(name).await?.read(query::trust(), Read::of(&Caller::Anonymous)).await
+                server
+                    .link(name)
+                    .await?
+                    .read(query::trust(), Read::of(&Caller::Anonymous))
+                    .await
             };
             let trust = timeout(DIAL_LONGEST, read).await.ok()?.ok()?;
             Some(RootReport::of_trust(&trust))
@@ -79,7 +91,11 @@ pub(super) async fn copy_from_primary(
     }
     let report = report?;
     let secondary = &server.mesh().settings.datacenter;
-    let received = PrimaryReport { primary, secondary, report: &report };
+    let received = PrimaryReport {
+        primary,
+        secondary,
+        report: &report,
+    };
     let commands = datacenters::writes_to_copy(
         ca::site(server, &server.state()),
         &server.wan_datacenters(),
@@ -115,10 +131,22 @@ pub(crate) async fn forget(
 }
 
 pub(super) async fn forget_here(server: &dyn MeshHost, name: &str) -> Result<(), ClusterError> {
-    if !server.state().connect().ledger().datacenters.contains_key(name) {
+    if !server
+        .state()
+        .connect()
+        .ledger()
+        .datacenters
+        .contains_key(name)
+    {
         return Ok(());
     }
-    write(server, vec![change_ledger(LedgerChange::RemoveDatacenter(name.to_owned()))]).await
+    write(
+        server,
+        vec![change_ledger(LedgerChange::RemoveDatacenter(
+            name.to_owned(),
+        ))],
+    )
+    .await
 }
 
 pub(super) fn write(server: &dyn MeshHost, commands: Vec<Command>) -> PendingResult<'_, ()> {

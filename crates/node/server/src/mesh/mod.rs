@@ -127,7 +127,11 @@ pub(super) fn call(
             match carry_out(server, call.clone(), caller.clone()).await {
                 // The primary is moving.
                 Err(MeshError::NotPrimary(_)) if Instant::now() < until => sleep(MOVE_PAUSE).await,
-                result => return result.map(CallOutcome::Mesh).or_else(MeshError::into_outcome),
+                result => {
+                    return result
+                        .map(CallOutcome::Mesh)
+                        .or_else(MeshError::into_outcome);
+                }
             }
         }
     })
@@ -147,7 +151,9 @@ async fn carry_out(
     }
     if call == MeshCall::RootReport {
         let view = newest_view(server).await?;
-        return Ok(MeshOutcome::RootReport(Box::new(RootReport::of(ca::site(server, &view)))));
+        return Ok(MeshOutcome::RootReport(Box::new(RootReport::of(ca::site(
+            server, &view,
+        )))));
     }
     let is_of_entries = matches!(call, MeshCall::Write(_) | MeshCall::DryRun(_));
     if !server.mesh().settings.is_enabled && !is_of_entries {
@@ -164,7 +170,11 @@ async fn carry_out(
     }
     let rights = server.rights(caller, Consistency::Default).await?;
     let as_operator = || rights.require(Resource::Operator.write(""));
-    let as_secondary = || rights.require(Resource::Acl.write("")).or_else(|_| as_operator());
+    let as_secondary = || {
+        rights
+            .require(Resource::Acl.write(""))
+            .or_else(|_| as_operator())
+    };
     match call {
         MeshCall::Write(write) => store_as_primary(server, &rights, write.into()).await,
         MeshCall::DryRun(write) => dry_run(server, &rights, write.into()).await,
@@ -188,7 +198,9 @@ async fn carry_out(
         }
         MeshCall::SetCaConfig(config) => {
             as_operator()?;
-            ca::configure(server, config).await.map(|()| MeshOutcome::Written(Vec::new()))
+            ca::configure(server, config)
+                .await
+                .map(|()| MeshOutcome::Written(Vec::new()))
         }
         // `Status` and `RootReport` cannot get here: they were answered above, without a token.
         MeshCall::CaConfig | MeshCall::Status | MeshCall::RootReport => {
@@ -205,9 +217,9 @@ async fn store_as_primary(
     write: Arc<EntryWrite>,
 ) -> Result<MeshOutcome, MeshError> {
     match store(server, rights, write).await? {
-        MeshOutcome::Written(keys) if keys.is_empty() && !server.site().site().is_primary() => {
-            Err(MeshError::NotPrimary(server.mesh().settings.datacenter.clone()))
-        }
+        MeshOutcome::Written(keys) if keys.is_empty() && !server.site().site().is_primary() => Err(
+            MeshError::NotPrimary(server.mesh().settings.datacenter.clone()),
+        ),
         outcome => Ok(outcome),
     }
 }
@@ -236,7 +248,9 @@ fn store<'a>(
             } else {
                 None
             };
-            let Some(command) = command else { return Ok(MeshOutcome::Written(keys)) };
+            let Some(command) = command else {
+                return Ok(MeshOutcome::Written(keys));
+            };
             if propose(server, command).await? {
                 return Ok(MeshOutcome::Written(keys));
             }
@@ -257,7 +271,9 @@ async fn dry_run(
     let turn = timeout(TURN_WAIT_MAX, server.mesh().writing.lock()).await;
     let _turn = turn.or(Err(ClusterError::Overloaded))?;
     let command = check(server, rights, write).await?;
-    Ok(command.map_or(MeshOutcome::NotNow, |command| MeshOutcome::Written(changed_keys(&command))))
+    Ok(command.map_or(MeshOutcome::NotNow, |command| {
+        MeshOutcome::Written(changed_keys(&command))
+    }))
 }
 
 /// The changes that a write makes in the newest entries; none if its `cas` does not hold.
@@ -283,7 +299,12 @@ async fn check(
 }
 
 fn changed_keys(command: &EntryCommand) -> Vec<EntryKey> {
-    command.put.iter().map(|row| row.key()).chain(command.delete.clone()).collect()
+    command
+        .put
+        .iter()
+        .map(|row| row.key())
+        .chain(command.delete.clone())
+        .collect()
 }
 
 async fn ask_primary(
@@ -292,7 +313,12 @@ async fn ask_primary(
     call: MeshCall,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
-    match server.link(primary).await?.call(ServerCall::MeshOfPrimary(call.into()), caller).await? {
+    match server
+        .link(primary)
+        .await?
+        .call(ServerCall::MeshOfPrimary(call.into()), caller)
+        .await?
+    {
         CallOutcome::Mesh(outcome) => Ok(outcome),
         CallOutcome::Failed(why) if why.strip_suffix(NOT_PRIMARY) == Some(primary) => {
             Err(MeshError::NotPrimary(primary.to_owned()))
@@ -310,8 +336,13 @@ fn ask_datacenter<'a>(
     caller: Caller,
 ) -> BoxFuture<'a, Result<MeshOutcome, MeshError>> {
     Box::pin(async move {
-        let ask =
-            async { server.link(name).await?.call(ServerCall::Mesh(call.into()), caller).await };
+        let ask = async {
+            server
+                .link(name)
+                .await?
+                .call(ServerCall::Mesh(call.into()), caller)
+                .await
+        };
         let Ok(outcome) = timeout(DIAL_LONGEST, ask).await else {
             return Err(MeshError::Silent(name.to_owned()));
         };
@@ -325,17 +356,32 @@ fn ask_datacenter<'a>(
 
 /// A state that has every acknowledged write.
 async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
-    let at = server.ask(query::trust().query, Read::of(&Caller::Server)).await?.answer().at;
+    let at = server
+        .ask(query::trust().query, Read::of(&Caller::Server))
+        .await?
+        .answer()
+        .at;
     // The leader answers for a follower that is far behind.
-    Some(server.state()).filter(|view| view.at() >= at).ok_or(ClusterError::Overloaded)
+    Some(server.state())
+        .filter(|view| view.at() >= at)
+        .ok_or(ClusterError::Overloaded)
 }
 
 /// False if another write has come first. The limits for the writes of clients apply.
 async fn propose(server: &dyn MeshHost, command: Command) -> Result<bool, MeshError> {
-    match server.propose(command, Write { source: Source::Http, ..Write::of_server() }).await? {
-        Outcome::Refused(Refusal::NotOwner(_)) => {
-            Err(MeshError::NotPrimary(server.mesh().settings.datacenter.clone()))
-        }
+    match server
+        .propose(
+            command,
+            Write {
+                source: Source::Http,
+                ..Write::of_server()
+            },
+        )
+        .await?
+    {
+        Outcome::Refused(Refusal::NotOwner(_)) => Err(MeshError::NotPrimary(
+            server.mesh().settings.datacenter.clone(),
+        )),
         Outcome::Refused(why) => Err(why.to_string().into()),
         outcome => Ok(outcome == Outcome::Flag(true)),
     }

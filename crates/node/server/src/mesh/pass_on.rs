@@ -28,7 +28,9 @@ pub(super) async fn write(
     match route() {
         // The primary has moved here a moment ago.
         EntryRoute::Here => {
-            return Err(MeshError::NotPrimary(server.mesh().settings.datacenter.clone()));
+            return Err(MeshError::NotPrimary(
+                server.mesh().settings.datacenter.clone(),
+            ));
         }
         EntryRoute::Primary => return at_primary.await,
         EntryRoute::PrimaryAndHere => _ = timeout(COPY_WAIT_MAX, at_primary).await,
@@ -83,11 +85,21 @@ async fn with_index_of(
     mut write: EntryWrite,
     caller: &Caller,
 ) -> Result<EntryWrite, MeshError> {
-    let Some((EntryKey { kind, name }, cas)) = write.condition() else { return Ok(write) };
+    let Some((EntryKey { kind, name }, cas)) = write.condition() else {
+        return Ok(write);
+    };
     let view = server.state();
-    if let Some(held) = view.entries().get(&kind, &name).filter(|row| row.modify_index.0 == *cas) {
+    if let Some(held) = view
+        .entries()
+        .get(&kind, &name)
+        .filter(|row| row.modify_index.0 == *cas)
+    {
         let query = query::entries(EntryQuery::Get { kind, name });
-        let theirs = server.link(primary).await?.read(query, Read::of(caller)).await?;
+        let theirs = server
+            .link(primary)
+            .await?
+            .read(query, Read::of(caller))
+            .await?;
         let same = theirs.first().filter(|theirs| theirs.json == held.json);
         *cas = same.map_or(u64::MAX, |theirs| theirs.modify_index.0);
     }

@@ -61,16 +61,22 @@ pub(crate) async fn obstacles(
         return Vec::new();
     }
     let primary = now.site().primary();
-    let fetched =
-        if is_planned { settings_of_primary(server, primary, caller).await } else { None };
+    let fetched = if is_planned {
+        settings_of_primary(server, primary, caller).await
+    } else {
+        None
+    };
     let view = server.state();
     let copied = &view.connect().ledger().primary_settings;
     let of_primary = fetched.as_ref().unwrap_or(copied);
-    let SettingsAfterPromotion { settings, mut conflicts, .. } =
-        match settings_after_promotion(server, &view, of_primary) {
-            Ok(after) => after,
-            Err(why) => return vec![why.to_string()],
-        };
+    let SettingsAfterPromotion {
+        settings,
+        mut conflicts,
+        ..
+    } = match settings_after_promotion(server, &view, of_primary) {
+        Ok(after) => after,
+        Err(why) => return vec![why.to_string()],
+    };
     // The settings were fetched but not stored if a server of either datacenter is too old.
     let cannot_be_inherited = of_primary != copied;
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
@@ -94,7 +100,9 @@ async fn settings_of_primary(
         return Some(shared);
     }
     let outcome = ask_datacenter(server, primary, MeshCall::CaConfig, caller.clone()).await;
-    let Ok(MeshOutcome::CaConfig(json)) = outcome else { return None };
+    let Ok(MeshOutcome::CaConfig(json)) = outcome else {
+        return None;
+    };
     let response: Value = serde_json::from_slice(json.expose().as_bytes()).ok()?;
     let config = response.get("Config")?.as_object()?;
     let settings = CaSettings::parse(config, server.mesh().settings.lifetimes).ok()?;
@@ -112,10 +120,20 @@ fn settings_after_promotion(
     of_primary: &SharedSettings,
 ) -> Result<SettingsAfterPromotion, MeshError> {
     let own = own_settings(server, view)?;
-    let handover = Handover { primary: of_primary, promoted: &own };
-    let conflicts = handover.conflicts().iter().map(ToString::to_string).collect();
-    let mut after =
-        SettingsAfterPromotion { config: None, settings: ca::settings(server, view), conflicts };
+    let handover = Handover {
+        primary: of_primary,
+        promoted: &own,
+    };
+    let conflicts = handover
+        .conflicts()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    let mut after = SettingsAfterPromotion {
+        config: None,
+        settings: ca::settings(server, view),
+        conflicts,
+    };
     let inherited = handover.inherited();
     if inherited.is_empty() {
         return Ok(after);
@@ -146,13 +164,21 @@ pub(super) async fn inherit(
     our_trust: &Trust,
 ) -> Result<(), MeshError> {
     let site = ca::site(server, view);
-    let SettingsAfterPromotion { config, settings, conflicts } =
-        settings_after_promotion(server, view, &site.ledger().primary_settings)?;
-    let mut ca = MeshCa { primary: None, ..view.mesh_ca().clone() };
+    let SettingsAfterPromotion {
+        config,
+        settings,
+        conflicts,
+    } = settings_after_promotion(server, view, &site.ledger().primary_settings)?;
+    let mut ca = MeshCa {
+        primary: None,
+        ..view.mesh_ca().clone()
+    };
     if let Some(config) = config {
         ca.config = Some(Secret::new(Value::from(config).to_string()));
     }
-    let end_s = site.now_s.saturating_add_unsigned(2 * site.service_life.as_secs());
+    let end_s = site
+        .now_s
+        .saturating_add_unsigned(2 * site.service_life.as_secs());
     ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s);
     let mut root = None;
     if let Some(successor) = promotion::successor(site)
@@ -160,11 +186,23 @@ pub(super) async fn inherit(
     {
         let own = rotation::active_root(view)?;
         let life = settings.lifetimes.root;
-        root = Some(signing::promoted_root(own, successor.name, &earlier.root_cert, life)?);
+        root = Some(signing::promoted_root(
+            own,
+            successor.name,
+            &earlier.root_cert,
+            life,
+        )?);
         ca.cross_signed = successor.cross_signed;
     }
-    let change = CaChange { checked_at: view.connect().index, ca, root };
-    let command = Command::Connect(ConnectCommand::Inherit(change.into(), our_trust.roots.clone()));
+    let change = CaChange {
+        checked_at: view.connect().index,
+        ca,
+        root,
+    };
+    let command = Command::Connect(ConnectCommand::Inherit(
+        change.into(),
+        our_trust.roots.clone(),
+    ));
     if propose(server, command).await? {
         tracing::info!("this datacenter is now the primary, so its root signs for the mesh");
         for why in conflicts {

@@ -66,7 +66,11 @@ pub fn run(server: Server) -> Task {
 async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
         let is_due = server.view().mesh_ca().primary.is_some();
-        return if is_due { ca::signing_view(server).await.map(drop) } else { Ok(()) };
+        return if is_due {
+            ca::signing_view(server).await.map(drop)
+        } else {
+            Ok(())
+        };
     }
     let now = SiteNow::of(server);
     let (site, began) = (now.site(), Instant::now());
@@ -83,19 +87,38 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
         None
     };
     // Without a report, any datacenter may lack the primary's active root.
-    let is_awaited = report
-        .is_none_or(|report| !report.lagging_except(&server.mesh().settings.datacenter).is_empty());
+    let is_awaited = report.is_none_or(|report| {
+        !report
+            .lagging_except(&server.mesh().settings.datacenter)
+            .is_empty()
+    });
     if let Some(wanted) = wanted(server, &source, &token, &trust, is_awaited).await? {
         let view = server.view();
-        ca::store(server, &view, MeshCa { primary: Some(wanted), ..view.mesh_ca().clone() }, None)
-            .await?;
+        ca::store(
+            server,
+            &view,
+            MeshCa {
+                primary: Some(wanted),
+                ..view.mesh_ca().clone()
+            },
+            None,
+        )
+        .await?;
     }
     server.mesh().set_root_error(None);
     let basis = || {
         let now = SiteNow::of(server);
-        (now.site().view.connect().index, now.site().primary().to_owned(), now.site().is_leader)
+        (
+            now.site().view.connect().index,
+            now.site().primary().to_owned(),
+            now.site().is_leader,
+        )
     };
-    let known = (server.view().connect().index, source.clone(), site.is_leader);
+    let known = (
+        server.view().connect().index,
+        source.clone(),
+        site.is_leader,
+    );
     drop(now);
     let own_change = async {
         while basis() == known {
@@ -105,9 +128,16 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     sleep(began.elapsed().min(INTERVAL)).await;
     let leaf_life = ca::settings(server, &server.view()).lifetimes.leaf;
     let is_early = chains::has_early_signer(ca::site(server, &server.view()), &trust);
-    let quiet_time = if is_early { EARLY_SIGNER_PAUSE } else { QUIET_TIME_MAX };
+    let quiet_time = if is_early {
+        EARLY_SIGNER_PAUSE
+    } else {
+        QUIET_TIME_MAX
+    };
     let max = quiet_time.min(leaf_life / COMPARISONS_PER_LIFE);
-    let wait = Some(Wait { index: trust.shared().answer().index, max });
+    let wait = Some(Wait {
+        index: trust.shared().answer().index,
+        max,
+    });
     tokio::select! {
         changed = primary.ask(Query::Trust, Read { wait, ..Read::of(&token) }) => drop(changed?),
         () = own_change => {}
@@ -126,9 +156,14 @@ async fn wanted(
     let now = SiteNow::of(server);
     let view = now.site().view;
     check_origin(server, view, theirs).await?;
-    theirs.active().ok_or("the primary datacenter has no root yet")?;
+    theirs
+        .active()
+        .ok_or("the primary datacenter has no root yet")?;
     let kept = chains::reusable_chain(ca::site(server, view), theirs, is_awaited);
-    let kept = kept.map(|chain| Trust { roots: theirs.roots.clone(), chain });
+    let kept = kept.map(|chain| Trust {
+        roots: theirs.roots.clone(),
+        chain,
+    });
     let is_stored = kept.is_some() && kept == view.mesh_ca().primary;
     let wants_earlier_signer =
         now.site().is_leader && chains::has_early_signer(ca::site(server, view), theirs);
@@ -137,7 +172,7 @@ async fn wanted(
     }
     if !now.site().is_leader {
         return Err(
-            "this datacenter's leader has not stored the primary's roots: see its log".into()
+            "this datacenter's leader has not stored the primary's roots: see its log".into(),
         );
     }
     if kept.is_some() && !is_stored {
@@ -146,7 +181,10 @@ async fn wanted(
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
-    let is_new_primary = view.copies().ownership().is_some_and(|owner| owner.is_taking_over)
+    let is_new_primary = view
+        .copies()
+        .ownership()
+        .is_some_and(|owner| owner.is_taking_over)
         && view.mesh_ca().primary.is_none()
         && !now.site().was_primary();
     match ask_primary(server, source, call, token.clone()).await {
@@ -157,13 +195,17 @@ async fn wanted(
         }
         Ok(MeshOutcome::Signed { pem, trust, .. }) => {
             let chain = chains::chain_for_intermediate(ca::site(server, view), pem, &trust);
-            Ok(Some(Trust { chain, roots: trust.roots }))
+            Ok(Some(Trust {
+                chain,
+                roots: trust.roots,
+            }))
         }
         Ok(_) => Err(ClusterError::UnknownRequest.into()),
         // A promoted datacenter has lost its data. Nobody can sign, but the trust domain stays.
-        Err(MeshError::NotPrimary(_)) if is_new_primary => {
-            Ok(Some(Trust { chain: Vec::new(), roots: theirs.roots.clone() }))
-        }
+        Err(MeshError::NotPrimary(_)) if is_new_primary => Ok(Some(Trust {
+            chain: Vec::new(),
+            roots: theirs.roots.clone(),
+        })),
         Err(why) => Err(why),
     }
 }
@@ -171,7 +213,11 @@ async fn wanted(
 /// Intentions come first, since proxies serve once they have certificates. Another trust domain
 /// ends all calls between datacenters, so it waits until the copies show that it is meant.
 async fn check_origin(server: &Server, view: &View, theirs: &Trust) -> Result<(), MeshError> {
-    let domain = |trust: &Trust| trust.active().map(|root| signing::trust_domain(&root.root_cert));
+    let domain = |trust: &Trust| {
+        trust
+            .active()
+            .map(|root| signing::trust_domain(&root.root_cert))
+    };
     let has_roots = view.mesh_ca().primary.is_some();
     if has_roots && domain(&view.trust()) == domain(theirs) {
         return Ok(());
@@ -182,7 +228,7 @@ async fn check_origin(server: &Server, view: &View, theirs: &Trust) -> Result<()
     let differs = |scope| server.view().copies().conflicts(&scope).next().is_some();
     if has_roots && (differs(CopyScope::Entries) || differs(CopyScope::Access)) {
         return Err(
-            "the primary has another trust domain, so this datacenter keeps its roots".into()
+            "the primary has another trust domain, so this datacenter keeps its roots".into(),
         );
     }
     Ok(())

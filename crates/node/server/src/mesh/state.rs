@@ -31,7 +31,10 @@ pub struct MeshState {
 
 impl MeshState {
     pub fn new(settings: MeshSettings) -> MeshState {
-        MeshState { settings, ..MeshState::default() }
+        MeshState {
+            settings,
+            ..MeshState::default()
+        }
     }
 
     pub(crate) fn allows_by_default(&self) -> bool {
@@ -45,13 +48,21 @@ impl MeshState {
     }
 
     pub(super) fn last_root_error(&self) -> Option<(Instant, String)> {
-        self.root_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.root_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Returns since when there has been an error.
     pub(super) fn set_root_error(&self, why: Option<String>) -> Option<Instant> {
-        let mut error = self.root_error.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = error.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+        let mut error = self
+            .root_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let since = error
+            .as_ref()
+            .map_or_else(Instant::now, |(since, _)| *since);
         *error = why.map(|why| (since, why));
         error.as_ref().map(|_| since)
     }

@@ -55,7 +55,9 @@ impl Upkeep {
         commands.extend(self.countdown.step(site, clock.now()));
         ledger::write(server, commands).await?;
         self.retire_roots(server).await?;
-        if self.renewal.is_due(ca::site(server, &server.view()), clock.now())
+        if self
+            .renewal
+            .is_due(ca::site(server, &server.view()), clock.now())
             && let CallOutcome::Failed(why) =
                 server.call(ServerCall::RotateRoot, Caller::Server).await?
         {
@@ -83,7 +85,10 @@ impl Upkeep {
         let count = decided.commands.len();
         ledger::write(server, decided.commands).await?;
         if count > 0 {
-            tracing::info!(count, "the built-in CA has retired roots that no certificate needs");
+            tracing::info!(
+                count,
+                "the built-in CA has retired roots that no certificate needs"
+            );
         }
         Ok(())
     }

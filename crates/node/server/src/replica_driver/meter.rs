@@ -70,7 +70,13 @@ impl Meter {
         if on_disk {
             wal.appends.incr();
             wal.entries.add(entries);
-            wal.bytes.add(batch.entries.iter().map(|entry| count(entry.data.len())).sum());
+            wal.bytes.add(
+                batch
+                    .entries
+                    .iter()
+                    .map(|entry| count(entry.data.len()))
+                    .sum(),
+            );
         }
         self.dispatched = Some((batch.entries.len(), now));
     }
@@ -78,7 +84,9 @@ impl Meter {
     /// Records that the batch is durable.
     pub fn appended(&self, now: Duration) {
         if let Some((_, since)) = self.dispatched {
-            self.raft().dispatch_time.record_time(now.saturating_sub(since));
+            self.raft()
+                .dispatch_time
+                .record_time(now.saturating_sub(since));
         }
     }
 
@@ -88,7 +96,9 @@ impl Meter {
         let step = std::mem::take(&mut self.step);
         self.applying += step;
         if let Some((entries, since)) = self.dispatched.take() {
-            self.raft().commit_time.record_time(now.saturating_sub(since));
+            self.raft()
+                .commit_time
+                .record_time(now.saturating_sub(since));
             self.raft().commit_logs.set(count_as_f64(entries));
             let each = step.checked_div(u32::try_from(entries).unwrap_or(u32::MAX));
             self.raft().fsm_apply.record_time(each.unwrap_or(step));

@@ -114,7 +114,9 @@ impl<D: Disk + Clone + 'static> Drive for Driver<D> {
         while self.inputs.len() < INPUTS_PER_STEP_MAX
             && let Some(job) = self.jobs.try_recv()
         {
-            let Some(input) = self.take(job)? else { return Ok(None) };
+            let Some(input) = self.take(job)? else {
+                return Ok(None);
+            };
             self.inputs.push(input);
         }
         let has_more = self.inputs.len() == INPUTS_PER_STEP_MAX;
@@ -122,7 +124,11 @@ impl<D: Disk + Clone + 'static> Drive for Driver<D> {
         self.inputs.shrink_to(INPUTS_KEPT);
         let now = self.clock.now();
         self.meter.worked(began, now);
-        Ok(Some(if has_more { Duration::ZERO } else { self.replica.wait_max(now) }))
+        Ok(Some(if has_more {
+            Duration::ZERO
+        } else {
+            self.replica.wait_max(now)
+        }))
     }
 }
 
@@ -134,7 +140,12 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             ReplicaJob::Write(command, write, origin, responder) => {
                 let request = requests.next_id();
                 requests.writes.insert(request, responder);
-                Input::Propose(Proposal { request, command, write, origin })
+                Input::Propose(Proposal {
+                    request,
+                    command,
+                    write,
+                    origin,
+                })
             }
             ReplicaJob::Read(query, responder) => {
                 let request = requests.next_id();
@@ -270,7 +281,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
     }
 
     fn append(&mut self, batch: Batch) -> Option<Input> {
-        self.meter.dispatched(&batch, self.disk.is_some(), self.clock.now());
+        self.meter
+            .dispatched(&batch, self.disk.is_some(), self.clock.now());
         match &self.disk {
             // If the disk's thread has ended, it has sent the reason.
             Some((_, disk)) => {
@@ -279,7 +291,9 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             }
             None => {
                 self.meter.appended(self.clock.now());
-                Some(Input::Log(LogEvent::Appended { is_space_low: false }))
+                Some(Input::Log(LogEvent::Appended {
+                    is_space_low: false,
+                }))
             }
         }
     }
@@ -287,15 +301,18 @@ impl<D: Disk + Clone + 'static> Driver<D> {
     /// Copies a snapshot of the leader and loads it, on other threads.
     fn fetch_snapshot(&self, snapshot: RemoteSnapshot) {
         let Some((disk, _)) = &self.disk else {
-            return self.sender.send(ReplicaJob::Input(Input::SnapshotFetched(None)));
+            return self
+                .sender
+                .send(ReplicaJob::Input(Input::SnapshotFetched(None)));
         };
         tracing::info!(
             index = snapshot.index,
             "this server is far behind: copying the snapshot of the leader"
         );
         let (disk, replica) = (disk.clone(), self.sender.clone());
-        self.connections
-            .fetch_snapshot(snapshot, move |fetched| replica.send(load_fetched(&disk, fetched)));
+        self.connections.fetch_snapshot(snapshot, move |fetched| {
+            replica.send(load_fetched(&disk, fetched))
+        });
     }
 
     /// Writes a snapshot on a new thread.
@@ -326,7 +343,9 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         });
         let error = spawned.err()?;
         tracing::warn!(%error, index, "could not start a snapshot; trying again later");
-        Some(Input::SnapshotFailed { is_disk_full: false })
+        Some(Input::SnapshotFailed {
+            is_disk_full: false,
+        })
     }
 }
 
@@ -428,9 +447,18 @@ mod tests {
     fn only_a_failed_sync_of_a_copied_snapshot_stops_the_server() {
         let disk = tribune_disk::FileDisk::open(&std::env::temp_dir()).unwrap();
         let job = |error: DiskError| load_fetched(&disk, Err(SnapshotError::from(error).into()));
-        let failed = DiskError::SyncFailed { name: "a".to_owned(), text: "EIO".to_owned() };
-        assert!(matches!(job(failed), ReplicaJob::Failed(ServerFailure::Snapshot(_))));
+        let failed = DiskError::SyncFailed {
+            name: "a".to_owned(),
+            text: "EIO".to_owned(),
+        };
+        assert!(matches!(
+            job(failed),
+            ReplicaJob::Failed(ServerFailure::Snapshot(_))
+        ));
         let retried = job(DiskError::Full);
-        assert!(matches!(retried, ReplicaJob::Input(Input::SnapshotFetched(None))));
+        assert!(matches!(
+            retried,
+            ReplicaJob::Input(Input::SnapshotFetched(None))
+        ));
     }
 }

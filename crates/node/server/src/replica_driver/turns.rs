@@ -66,7 +66,11 @@ impl Turns {
     /// Processes the queued jobs on the calling thread. If another thread is taking a turn, the
     /// replica's thread waits for it instead.
     pub fn take(&self) {
-        let wait = self.state.try_lock().ok().and_then(|mut state| state.turn());
+        let wait = self
+            .state
+            .try_lock()
+            .ok()
+            .and_then(|mut state| state.turn());
         if wait.is_none_or(|wait| wait.is_zero()) {
             self.wake();
         }
@@ -89,9 +93,13 @@ impl Turns {
 
     /// A write needs the disk's thread anyway. While that is busy, writes gather for one batch.
     pub(crate) fn wake_for_write(&self) {
-        let Some(wake_disk) = self.wake_disk.get() else { return self.wake() };
+        let Some(wake_disk) = self.wake_disk.get() else {
+            return self.wake();
+        };
         let mut disk = self.disk();
-        let is_stalled = disk.busy_since.is_some_and(|since| since.elapsed() > DISK_WAIT_MAX);
+        let is_stalled = disk
+            .busy_since
+            .is_some_and(|since| since.elapsed() > DISK_WAIT_MAX);
         let was_asked = std::mem::replace(&mut disk.is_asked, true);
         drop(disk);
         if !was_asked {
@@ -153,7 +161,10 @@ mod tests {
             taken.recv().unwrap();
             fail.send(()).unwrap();
             turns.take();
-            assert!(matches!(running.join().unwrap(), Err(ServerFailure::Thread("test"))));
+            assert!(matches!(
+                running.join().unwrap(),
+                Err(ServerFailure::Thread("test"))
+            ));
         });
         assert_eq!(asked.try_iter().count(), 1);
     }

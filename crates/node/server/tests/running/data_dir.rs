@@ -27,8 +27,13 @@ fn used(name: &str) -> PathBuf {
 
 fn open(path: &Path, accepted: &[&str]) -> Result<(), String> {
     let accepted = accepted.iter().map(|name| (*name).to_owned()).collect();
-    let options = DataDirOptions { accepted, ..DataDirOptions::default() };
-    DataDir::open(path, &options).map(drop).map_err(|error| error.to_string())
+    let options = DataDirOptions {
+        accepted,
+        ..DataDirOptions::default()
+    };
+    DataDir::open(path, &options)
+        .map(drop)
+        .map_err(|error| error.to_string())
 }
 
 #[test]
@@ -40,7 +45,11 @@ fn a_part_that_is_removed_during_the_run_is_named() {
     assert_eq!(monitor.removed(), None);
     let aside = path.with_extension("aside");
     for part in ["", "log", &format!("log/{NEWEST_LOG}"), REGISTRATIONS_FILE] {
-        let part = if part.is_empty() { path.clone() } else { path.join(part) };
+        let part = if part.is_empty() {
+            path.clone()
+        } else {
+            path.join(part)
+        };
         std::fs::rename(&part, &aside).unwrap();
         assert_eq!(monitor.removed(), Some(part.clone()));
         // Another one at its place is not the one in use.
@@ -53,7 +62,12 @@ fn a_part_that_is_removed_during_the_run_is_named() {
         assert_eq!(monitor.removed(), None);
     }
     std::fs::remove_dir_all(&path).unwrap();
-    assert!(dir.record_stop().unwrap_err().to_string().contains("was removed"));
+    assert!(
+        dir.record_stop()
+            .unwrap_err()
+            .to_string()
+            .contains("was removed")
+    );
     assert!(!path.exists());
 }
 
@@ -65,8 +79,14 @@ fn a_missing_part_is_named_with_the_flag_that_accepts_it() {
         let _ = std::fs::remove_file(&part);
         let _ = std::fs::remove_dir_all(&part);
         let refused = open(&path, &[]).unwrap_err();
-        assert!(refused.contains(&format!("{part:?} is missing")), "{refused}");
-        assert!(refused.contains(&format!("-accept-missing={name} ")), "{refused}");
+        assert!(
+            refused.contains(&format!("{part:?} is missing")),
+            "{refused}"
+        );
+        assert!(
+            refused.contains(&format!("-accept-missing={name} ")),
+            "{refused}"
+        );
         if name != "identity.json" {
             open(&path, &[name]).unwrap();
         }
@@ -82,12 +102,22 @@ fn an_agent_without_a_log_gets_a_new_identity() {
         std::fs::remove_file(path.join(IDENTITY_FILE)).unwrap();
         let open = |accepted: &[&str]| {
             let accepted = accepted.iter().map(|name| (*name).to_owned()).collect();
-            let options = DataDirOptions { accepted, is_client, ..DataDirOptions::default() };
-            DataDir::open(&path, &options).map(drop).map_err(|error| error.to_string())
+            let options = DataDirOptions {
+                accepted,
+                is_client,
+                ..DataDirOptions::default()
+            };
+            DataDir::open(&path, &options)
+                .map(drop)
+                .map_err(|error| error.to_string())
         };
         let refused = open(&[]).unwrap_err();
         assert!(refused.ends_with("-accept-missing=identity.json to get a new one"));
-        assert_eq!(open(&[IDENTITY_FILE]).is_ok(), is_client, "a server has lost its log");
+        assert_eq!(
+            open(&[IDENTITY_FILE]).is_ok(),
+            is_client,
+            "a server has lost its log"
+        );
         open(&[IDENTITY_FILE, LOG_DIR]).unwrap();
         std::fs::remove_dir_all(&path).unwrap();
     }
@@ -113,10 +143,16 @@ fn a_missing_file_of_the_log_is_named() {
     let log = path.join(LOG_DIR);
     std::fs::remove_file(log.join(NEWEST_LOG)).unwrap();
     let refused = open(&path, &[]).unwrap_err();
-    assert!(refused.contains(&format!("{:?} is missing", log.join(NEWEST_LOG))), "{refused}");
+    assert!(
+        refused.contains(&format!("{:?} is missing", log.join(NEWEST_LOG))),
+        "{refused}"
+    );
     std::fs::remove_file(log.join(OLDER_LOG)).unwrap();
     let refused = open(&path, &[]).unwrap_err();
-    assert!(refused.contains(&format!("{log:?} is missing, or has no wal- file")), "{refused}");
+    assert!(
+        refused.contains(&format!("{log:?} is missing, or has no wal- file")),
+        "{refused}"
+    );
     assert!(log.join("ballast").exists());
     open(&path, &["log"]).unwrap();
     std::fs::remove_dir_all(&path).unwrap();
@@ -126,10 +162,16 @@ fn a_missing_file_of_the_log_is_named() {
 fn a_client_agent_needs_no_log_and_may_become_a_server() {
     let path = used("client");
     std::fs::remove_dir_all(path.join(LOG_DIR)).unwrap();
-    let client = DataDirOptions { is_client: true, ..DataDirOptions::default() };
+    let client = DataDirOptions {
+        is_client: true,
+        ..DataDirOptions::default()
+    };
     assert!(open(&path, &[]).is_err(), "a server has lost its log");
     for _ in 0..2 {
-        DataDir::open(&path, &client).unwrap().record_stop().unwrap();
+        DataDir::open(&path, &client)
+            .unwrap()
+            .record_stop()
+            .unwrap();
     }
     open(&path, &[]).unwrap();
     std::fs::remove_dir_all(&path).unwrap();
@@ -160,10 +202,17 @@ fn a_data_directory_of_consul_is_refused_and_left_alone() {
     std::fs::create_dir_all(path.join("raft")).unwrap();
     std::fs::write(path.join("raft/raft.db"), "x").unwrap();
     let refused = open(&path, &[]).unwrap_err();
-    assert!(refused.contains("belongs to Consul (raft/raft.db is in it)"), "{refused}");
+    assert!(
+        refused.contains("belongs to Consul (raft/raft.db is in it)"),
+        "{refused}"
+    );
     assert!(refused.contains("`tribune snapshot restore`"), "{refused}");
     assert!(refused.contains("`tribune migrate`"), "{refused}");
-    assert_eq!(std::fs::read_dir(&path).unwrap().count(), 1, "nothing is written");
+    assert_eq!(
+        std::fs::read_dir(&path).unwrap().count(),
+        1,
+        "nothing is written"
+    );
     std::fs::remove_dir_all(&path).unwrap();
 }
 
@@ -183,10 +232,15 @@ fn the_next_start_has_a_new_log_and_the_same_node() {
     assert_eq!((after.node_id, after.boot_count), (before.node_id, 1));
     assert_ne!(after.raft_id(), before.raft_id());
     assert_eq!(std::fs::read_dir(path.join(LOG_DIR)).unwrap().count(), 0);
-    let known = own_cluster::read(&path).unwrap().map(|known| known.id.to_string());
+    let known = own_cluster::read(&path)
+        .unwrap()
+        .map(|known| known.id.to_string());
     assert_eq!(known, Some(cluster));
     let former = path.join(format!("log.former-{}", before.incarnation));
-    assert_eq!(std::fs::read(former.join("wal-0000000000000001")).unwrap(), b"x");
+    assert_eq!(
+        std::fs::read(former.join("wal-0000000000000001")).unwrap(),
+        b"x"
+    );
     // The power failed before the new identity was written.
     std::fs::write(path.join(IDENTITY_FILE), interrupted).unwrap();
     let after = open().identity;

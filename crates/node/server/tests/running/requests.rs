@@ -49,7 +49,12 @@ fn config() -> ServerConfig {
         remembered_cluster: None,
         raft_multiplier: 1,
         acl: Default::default(),
-        own: Register { node, skip_node_update: false, service: None, checks: Vec::new() },
+        own: Register {
+            node,
+            skip_node_update: false,
+            service: None,
+            checks: Vec::new(),
+        },
         new_cluster: Default::default(),
         snapshot_entries: 100,
         metrics: tribune_metrics::Registry::new(),
@@ -67,7 +72,10 @@ async fn await_other_users(disk: &FileDisk) {
 #[tokio::test]
 async fn standby_is_the_cause_of_a_failure_while_a_leader_answers() {
     let (server, stopped) = start(config(), None).expect("starts");
-    server.propose(put("a", "1"), Write::default()).await.expect("written");
+    server
+        .propose(put("a", "1"), Write::default())
+        .await
+        .expect("written");
     while server.why_no_leader().await.is_some() {
         tokio::task::yield_now().await;
     }
@@ -80,7 +88,11 @@ async fn standby_is_the_cause_of_a_failure_while_a_leader_answers() {
 /// Connects as a client agent, and waits for the server's welcome.
 async fn connect_as_agent(server: SocketAddr) -> TcpStream {
     let mut stream = TcpStream::connect(server).await.unwrap();
-    let greeting = Greeting { process: 1, node: "client1".into(), datacenter: "dc1".into() };
+    let greeting = Greeting {
+        process: 1,
+        node: "client1".into(),
+        datacenter: "dc1".into(),
+    };
     let mut bytes = vec![PROTOCOL, CLIENT_AGENTS];
     assert!(frame::put_frame(&mut bytes, &encode(&greeting)));
     stream.write_all(&bytes).await.unwrap();
@@ -91,7 +103,10 @@ async fn connect_as_agent(server: SocketAddr) -> TcpStream {
 
 #[tokio::test]
 async fn an_agent_that_asks_why_there_is_no_leader_is_served_meanwhile() {
-    let config = ServerConfig { bootstrap_expect: 3, ..config() };
+    let config = ServerConfig {
+        bootstrap_expect: 3,
+        ..config()
+    };
     let address = config.rpc.listener.local_addr().unwrap();
     let (server, mut stopped) = start(config, None).unwrap();
     let agents = stopped.take_agents().unwrap();
@@ -101,7 +116,12 @@ async fn an_agent_that_asks_why_there_is_no_leader_is_served_meanwhile() {
     let mut requests = Vec::new();
     for (number, work) in [(1, AgentWork::WhyNoLeader), (2, AgentWork::Status)] {
         let work = encode(&work).into();
-        let request = AgentRequest { number, answered: 0, remaining_ms: 60_000, work };
+        let request = AgentRequest {
+            number,
+            answered: 0,
+            remaining_ms: 60_000,
+            work,
+        };
         assert!(frame::put_frame(&mut requests, &encode(&request)));
     }
     agent.write_all(&requests).await.unwrap();
@@ -119,10 +139,19 @@ async fn an_agent_that_asks_why_there_is_no_leader_is_served_meanwhile() {
 async fn a_client_can_read_its_own_write() {
     let (server, stopped) = start(config(), None).expect("starts");
     for n in 0..300 {
-        let outcome = server.propose(put("a", &n.to_string()), Write::default()).await;
+        let outcome = server
+            .propose(put("a", &n.to_string()), Write::default())
+            .await;
         assert_eq!(outcome, Ok(Outcome::Flag(true)));
-        for consistency in [Consistency::Default, Consistency::Stale, Consistency::Consistent] {
-            let read = Read { consistency, ..Read::default() };
+        for consistency in [
+            Consistency::Default,
+            Consistency::Stale,
+            Consistency::Consistent,
+        ] {
+            let read = Read {
+                consistency,
+                ..Read::default()
+            };
             let answer = server.ask(get("a"), read).await.expect("answered");
             assert_eq!(value(&answer.answer().body), Some(n.to_string()));
         }
@@ -136,8 +165,14 @@ async fn the_catalog_has_the_agents_of_the_gossip_pool_and_their_health() {
         let sockets = GossipSockets::bind(([127, 0, 0, 1], free_port()).into()).expect("a port");
         let address = sockets.address().expect("an address");
         let tags = pool::tags(&[("role", role), ("dc", "dc1")]);
-        let config = PoolConfig { tags, ..pool::config(name, address) };
-        (Gossip::start(sockets, config, None).expect("starts"), address.to_string())
+        let config = PoolConfig {
+            tags,
+            ..pool::config(name, address)
+        };
+        (
+            Gossip::start(sockets, config, None).expect("starts"),
+            address.to_string(),
+        )
     };
     let ((own_member, address), (client, _)) = (agent("node1", "consul"), agent("c1", "node"));
     let mut config = config();
@@ -145,7 +180,13 @@ async fn the_catalog_has_the_agents_of_the_gossip_pool_and_their_health() {
     let (server, stopped) = start(config, None).expect("starts");
     client.join(&[address]).await.expect("joined");
     let await_health = async |expected: CheckStatus| {
-        let health = || server.view().catalog().check(&"c1".into(), &SERF_HEALTH.into()).cloned();
+        let health = || {
+            server
+                .view()
+                .catalog()
+                .check(&"c1".into(), &SERF_HEALTH.into())
+                .cloned()
+        };
         while health().is_none_or(|health| health.status != expected) {
             tokio::task::yield_now().await;
         }
@@ -154,9 +195,15 @@ async fn the_catalog_has_the_agents_of_the_gossip_pool_and_their_health() {
     drop(client);
     let mut members = own_member.watch();
     let has_failed = members.wait_for(|members| {
-        members.get("c1").is_some_and(|member| member.status == MemberStatus::Failed)
+        members
+            .get("c1")
+            .is_some_and(|member| member.status == MemberStatus::Failed)
     });
-    tokio::time::timeout(Duration::from_secs(60), has_failed).await.unwrap().map(drop).unwrap();
+    tokio::time::timeout(Duration::from_secs(60), has_failed)
+        .await
+        .unwrap()
+        .map(drop)
+        .unwrap();
     await_health(CheckStatus::Critical).await;
     stopped.stop().await.expect("stops");
 }
@@ -164,19 +211,43 @@ async fn the_catalog_has_the_agents_of_the_gossip_pool_and_their_health() {
 #[tokio::test]
 async fn a_blocking_query_wakes_with_the_change() {
     let (server, stopped) = start(config(), None).expect("starts");
-    server.propose(put("a", "1"), Write::default()).await.expect("written");
-    let first = server.ask(get("a"), Read::default()).await.expect("answered");
+    server
+        .propose(put("a", "1"), Write::default())
+        .await
+        .expect("written");
+    let first = server
+        .ask(get("a"), Read::default())
+        .await
+        .expect("answered");
     let index = first.answer().index;
-    let wait = Some(Wait { index, max: Duration::from_secs(60) });
+    let wait = Some(Wait {
+        index,
+        max: Duration::from_secs(60),
+    });
     let watcher = server.clone();
-    let watch =
-        tokio::spawn(async move { watcher.ask(get("a"), Read { wait, ..Read::default() }).await });
+    let watch = tokio::spawn(async move {
+        watcher
+            .ask(
+                get("a"),
+                Read {
+                    wait,
+                    ..Read::default()
+                },
+            )
+            .await
+    });
     while server.waiting() == 0 {
         tokio::task::yield_now().await;
     }
-    server.propose(put("b", "1"), Write::default()).await.expect("written");
+    server
+        .propose(put("b", "1"), Write::default())
+        .await
+        .expect("written");
     assert_eq!(server.waiting(), 1, "another key wakes no query");
-    server.propose(put("a", "2"), Write::default()).await.expect("written");
+    server
+        .propose(put("a", "2"), Write::default())
+        .await
+        .expect("written");
     let answer = watch.await.expect("joined").expect("answered");
     assert_eq!(value(&answer.answer().body).as_deref(), Some("2"));
     assert!(answer.answer().index > index);
@@ -187,13 +258,30 @@ async fn a_blocking_query_wakes_with_the_change() {
 #[tokio::test]
 async fn a_waiting_query_keeps_no_compiled_filter() {
     let (server, stopped) = start(config(), None).expect("starts");
-    server.propose(put("a", "1"), Write::default()).await.expect("written");
+    server
+        .propose(put("a", "1"), Write::default())
+        .await
+        .expect("written");
     let filter = Filter::new("Node matches `^n`", &NODE).expect("a filter");
-    let query = CatalogQuery { filter: Some(filter.clone()), ..Catalog::Nodes.into() };
-    let wait = Some(Wait { index: Index(1 << 40), max: Duration::from_secs(60) });
+    let query = CatalogQuery {
+        filter: Some(filter.clone()),
+        ..Catalog::Nodes.into()
+    };
+    let wait = Some(Wait {
+        index: Index(1 << 40),
+        max: Duration::from_secs(60),
+    });
     let watcher = server.clone();
     let watch = tokio::spawn(async move {
-        watcher.ask(Query::Catalog(query), Read { wait, ..Read::default() }).await
+        watcher
+            .ask(
+                Query::Catalog(query),
+                Read {
+                    wait,
+                    ..Read::default()
+                },
+            )
+            .await
     });
     while server.waiting() == 0 {
         tokio::task::yield_now().await;
@@ -206,7 +294,10 @@ async fn a_waiting_query_keeps_no_compiled_filter() {
 #[tokio::test]
 async fn another_datacenter_has_no_path() {
     let (server, stopped) = start(config(), None).expect("starts");
-    let read = Read { datacenter: Some("nowhere".into()), ..Read::default() };
+    let read = Read {
+        datacenter: Some("nowhere".into()),
+        ..Read::default()
+    };
     let error = server.ask(get("a"), read).await.expect_err("refused");
     assert_eq!(error, ClusterError::NoPathToDatacenter);
     stopped.stop().await.expect("stops");
@@ -217,13 +308,30 @@ async fn requests_and_those_that_fail_are_counted() {
     let config = config();
     let registry = config.metrics.clone();
     let (server, stopped) = start(config, None).expect("starts");
-    server.propose(put("a", "1"), Write::default()).await.expect("written");
-    server.ask(get("a"), Read::default()).await.expect("answered");
-    let read = Read { datacenter: Some("nowhere".into()), ..Read::default() };
+    server
+        .propose(put("a", "1"), Write::default())
+        .await
+        .expect("written");
+    server
+        .ask(get("a"), Read::default())
+        .await
+        .expect("answered");
+    let read = Read {
+        datacenter: Some("nowhere".into()),
+        ..Read::default()
+    };
     server.ask(get("a"), read).await.expect_err("refused");
     let snapshot = registry.snapshot();
-    for (name, expected) in [("rpc.request", 3.0), ("rpc.request_error", 1.0), ("rpc.query", 2.0)] {
-        let found = snapshot.counters.iter().find(|counter| counter.name == name).expect(name);
+    for (name, expected) in [
+        ("rpc.request", 3.0),
+        ("rpc.request_error", 1.0),
+        ("rpc.query", 2.0),
+    ] {
+        let found = snapshot
+            .counters
+            .iter()
+            .find(|counter| counter.name == name)
+            .expect(name);
         assert_eq!(found.total_sum, expected, "{name}");
     }
     stopped.stop().await.expect("stops");
@@ -237,18 +345,30 @@ async fn a_start_warns_of_a_damaged_snapshot() {
     let identity = first.identity.clone();
     let (server, stopped) = start(first, Some(disk.clone())).expect("starts");
     for n in 0..250 {
-        server.propose(put(&format!("k{n}"), "v"), Write::default()).await.expect("written");
+        server
+            .propose(put(&format!("k{n}"), "v"), Write::default())
+            .await
+            .expect("written");
     }
     stopped.stop().await.expect("stops");
     await_other_users(&disk).await;
-    let newest = snapshot_file::list(&disk).expect("readable").swap_remove(0).file;
+    let newest = snapshot_file::list(&disk)
+        .expect("readable")
+        .swap_remove(0)
+        .file;
     std::fs::write(path.join(&newest), b"damaged").expect("written");
 
     let (log, _guard) = TestLog::start();
-    let again = ServerConfig { identity, ..config() };
+    let again = ServerConfig {
+        identity,
+        ..config()
+    };
     let (server, stopped) = start(again, Some(disk.clone())).expect("starts again");
     let warnings = log.with("WARN");
-    assert!(warnings.len() == 1 && warnings[0].contains(&newest), "{warnings:?}");
+    assert!(
+        warnings.len() == 1 && warnings[0].contains(&newest),
+        "{warnings:?}"
+    );
     server.await_writable().await.expect("leads");
     assert_eq!(server.view().kv().len(), 250);
     stopped.stop().await.expect("stops");
@@ -264,12 +384,18 @@ async fn a_restart_on_the_same_disk_finds_snapshot_and_log() {
     let identity = config_one.identity.clone();
     let (server, stopped) = start(config_one, Some(disk.clone())).expect("starts");
     for n in 0..250 {
-        server.propose(put(&format!("k{n}"), "v"), Write::default()).await.expect("written");
+        server
+            .propose(put(&format!("k{n}"), "v"), Write::default())
+            .await
+            .expect("written");
     }
     let at = server.view().at();
     stopped.stop().await.expect("stops");
     await_other_users(&disk).await;
-    let config_two = ServerConfig { identity, ..config() };
+    let config_two = ServerConfig {
+        identity,
+        ..config()
+    };
     let (server, stopped) = start(config_two, Some(disk.clone())).expect("starts again");
     server.await_writable().await.expect("leads");
     assert_eq!(server.view().kv().len(), 250);

@@ -21,7 +21,11 @@ fn of_control_groups(root: &Path, membership: &str) -> Option<u64> {
             _ => return None,
         };
         let limit = |group: &Path| {
-            std::fs::read_to_string(top.join(group).join(file)).ok()?.trim().parse::<u64>().ok()
+            std::fs::read_to_string(top.join(group).join(file))
+                .ok()?
+                .trim()
+                .parse::<u64>()
+                .ok()
         };
         Path::new(group).ancestors().filter_map(limit).min()
     };
@@ -44,10 +48,16 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, limit).unwrap();
         }
-        for (membership, expected) in
-            [("0::/a/b\n", Some(500)), ("3:cpu:/a\n2:memory:/c\n", Some(700)), ("0::/\n", None)]
-        {
-            assert_eq!(of_control_groups(root.path(), membership), expected, "{membership}");
+        for (membership, expected) in [
+            ("0::/a/b\n", Some(500)),
+            ("3:cpu:/a\n2:memory:/c\n", Some(700)),
+            ("0::/\n", None),
+        ] {
+            assert_eq!(
+                of_control_groups(root.path(), membership),
+                expected,
+                "{membership}"
+            );
         }
     }
 }

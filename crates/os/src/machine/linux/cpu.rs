@@ -9,11 +9,17 @@ use crate::machine::readings::{Ticks, count_as_f64};
 pub(super) fn processors(text: &str) -> Vec<HostCpu> {
     let mut found: Vec<HostCpu> = Vec::new();
     for line in text.lines() {
-        let Some((name, value)) = line.split_once(':') else { continue };
+        let Some((name, value)) = line.split_once(':') else {
+            continue;
+        };
         let (name, value) = (name.trim(), value.trim());
         if name == "processor" {
             let cpu = value.parse().unwrap_or(0);
-            found.push(HostCpu { cpu, cores: 1, ..HostCpu::default() });
+            found.push(HostCpu {
+                cpu,
+                cores: 1,
+                ..HostCpu::default()
+            });
         }
         if let Some(cpu) = found.last_mut() {
             take(cpu, name, value);
@@ -32,7 +38,11 @@ fn take(cpu: &mut HostCpu, name: &str, value: &str) {
         "stepping" => cpu.stepping = number(value),
         "microcode" => value.clone_into(&mut cpu.microcode),
         "cpu MHz" => {
-            cpu.mhz = value.parse().ok().filter(|mhz: &f64| mhz.is_finite()).unwrap_or(0.0)
+            cpu.mhz = value
+                .parse()
+                .ok()
+                .filter(|mhz: &f64| mhz.is_finite())
+                .unwrap_or(0.0)
         }
         "cache size" => cpu.cache_size = number(value.split(' ').next().unwrap_or_default()),
         "physical id" => value.clone_into(&mut cpu.physical_id),
@@ -47,13 +57,26 @@ pub(super) fn ticks(stat: &str) -> BTreeMap<String, Ticks> {
     let line = |line: &str| {
         let mut words = line.split_whitespace();
         let name = words.next()?;
-        let is_one = name.strip_prefix("cpu").is_some_and(|number| !number.is_empty());
+        let is_one = name
+            .strip_prefix("cpu")
+            .is_some_and(|number| !number.is_empty());
         let numbers: Vec<u64> = words.map(|word| word.parse().unwrap_or(0)).collect();
-        let [user, nice, system, idle, iowait, ..] = numbers.as_slice() else { return None };
+        let [user, nice, system, idle, iowait, ..] = numbers.as_slice() else {
+            return None;
+        };
         // The time of guests, which follows, is already part of the user's.
-        let all = numbers.iter().take(8).fold(0, |sum, number| u64::saturating_add(sum, *number));
+        let all = numbers
+            .iter()
+            .take(8)
+            .fold(0, |sum, number| u64::saturating_add(sum, *number));
         let user = user.saturating_add(*nice);
-        let ticks = Ticks { user, system: *system, idle: *idle, iowait: Some(*iowait), all };
+        let ticks = Ticks {
+            user,
+            system: *system,
+            idle: *idle,
+            iowait: Some(*iowait),
+            all,
+        };
         is_one.then(|| (name.to_owned(), ticks))
     };
     let mut by_name = BTreeMap::new();
@@ -80,13 +103,22 @@ mod tests {
         );
         assert_eq!(found.len(), 2);
         assert_eq!((found[0].mhz, found[0].cache_size), (2250.5, 512));
-        assert_eq!((found[0].flags.len(), found[1].vendor_id.as_str()), (2, "Y"));
+        assert_eq!(
+            (found[0].flags.len(), found[1].vendor_id.as_str()),
+            (2, "Y")
+        );
     }
 
     #[test]
     fn the_sum_of_all_processors_is_left_out() {
         let found = ticks("cpu  9 9 9 9 9\ncpu0 20 10 20 130 20 1 2 3 50 50");
-        let expected = Ticks { user: 30, system: 20, idle: 130, iowait: Some(20), all: 206 };
+        let expected = Ticks {
+            user: 30,
+            system: 20,
+            idle: 130,
+            iowait: Some(20),
+            all: 206,
+        };
         assert_eq!(found, BTreeMap::from([("cpu0".to_owned(), expected)]));
     }
 

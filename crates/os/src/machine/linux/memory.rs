@@ -6,15 +6,27 @@ use crate::machine::readings::percent;
 
 pub(super) fn parse(text: &str) -> HostMemory {
     let value = |name: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        let line = text
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         let mut words = line.unwrap_or_default().split_whitespace();
-        let number: u64 = words.next().and_then(|number| number.parse().ok()).unwrap_or(0);
+        let number: u64 = words
+            .next()
+            .and_then(|number| number.parse().ok())
+            .unwrap_or(0);
         // Counts of huge pages have no unit.
-        if words.next() == Some("kB") { number.saturating_mul(1024) } else { number }
+        if words.next() == Some("kB") {
+            number.saturating_mul(1024)
+        } else {
+            number
+        }
     };
     let (total, free, buffers) = (value("MemTotal"), value("MemFree"), value("Buffers"));
     let cached = value("Cached").saturating_add(value("SReclaimable"));
-    let used = total.saturating_sub(free).saturating_sub(buffers).saturating_sub(cached);
+    let used = total
+        .saturating_sub(free)
+        .saturating_sub(buffers)
+        .saturating_sub(cached);
     HostMemory {
         total,
         available: value("MemAvailable"),
@@ -68,7 +80,10 @@ mod tests {
             "MemTotal:       1000 kB\nMemFree:         200 kB\nBuffers: 100 kB\nCached:  300 kB\n\
              SwapCached: 5 kB\nSReclaimable: 100 kB\nHugePages_Total:       3\n",
         );
-        assert_eq!((found.total, found.used, found.cached), (1_024_000, 307_200, 409_600));
+        assert_eq!(
+            (found.total, found.used, found.cached),
+            (1_024_000, 307_200, 409_600)
+        );
         assert_eq!((found.used_percent, found.huge_pages_total), (30.0, 3));
     }
 

@@ -25,7 +25,10 @@ pub(super) fn memory() -> io::Result<HostMemory> {
 }
 
 pub(super) fn memory_bytes() -> Option<u64> {
-    memory().ok().map(|memory| memory.total).filter(|total| *total > 0)
+    memory()
+        .ok()
+        .map(|memory| memory.total)
+        .filter(|total| *total > 0)
 }
 
 pub(super) fn processors() -> Vec<HostCpu> {

@@ -16,7 +16,9 @@ pub fn process() -> Option<Process> {
         resident_bytes: Some(count_as_f64(resident_pages) * page),
         virtual_bytes: Some(count_as_f64(virtual_bytes)),
         cpu_s: Some(cpu::ticks_as_seconds(cpu_ticks)),
-        fds: std::fs::read_dir("/proc/self/fd").ok().map(|open| count_as_f64(open.count())),
+        fds: std::fs::read_dir("/proc/self/fd")
+            .ok()
+            .map(|open| count_as_f64(open.count())),
         fds_max: descriptors_max().map(count_as_f64),
         start_unix_s: Some(count_as_f64(booted) + cpu::ticks_as_seconds(start_ticks)),
     })
@@ -30,7 +32,12 @@ fn parse_stat(text: &str) -> Option<[u64; 4]> {
     let words: Vec<&str> = rest.split_whitespace().collect();
     // Numbered as in proc(5), where the state that comes first here is the third.
     let field = |number: usize| words.get(number - 3)?.parse::<u64>().ok();
-    Some([field(14)?.saturating_add(field(15)?), field(22)?, field(23)?, field(24)?])
+    Some([
+        field(14)?.saturating_add(field(15)?),
+        field(22)?,
+        field(23)?,
+        field(24)?,
+    ])
 }
 
 #[cfg(test)]

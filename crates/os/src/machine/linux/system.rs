@@ -7,12 +7,19 @@ use crate::machine::readings::read;
 /// In a container, this file may count from the start of the container.
 pub fn uptime_s() -> u64 {
     let text = read("/proc/uptime");
-    text.split(['.', ' ']).next().and_then(|seconds| seconds.parse().ok()).unwrap_or(0)
+    text.split(['.', ' '])
+        .next()
+        .and_then(|seconds| seconds.parse().ok())
+        .unwrap_or(0)
 }
 
 pub fn process_count() -> u64 {
     let is_process = |entry: &std::fs::DirEntry| {
-        entry.file_name().to_string_lossy().bytes().all(|byte| byte.is_ascii_digit())
+        entry
+            .file_name()
+            .to_string_lossy()
+            .bytes()
+            .all(|byte| byte.is_ascii_digit())
     };
     let count = std::fs::read_dir("/proc")
         .map_or(0, |entries| entries.flatten().filter(is_process).count());
@@ -54,7 +61,10 @@ pub(super) fn file_system(mounts: &str, path: &Path) -> String {
         path.starts_with(&point).then_some((point.len(), kind))
     };
     // Of two mounts at one point, the later hides the earlier.
-    let longest = mounts.lines().filter_map(mount).max_by_key(|(length, _)| *length);
+    let longest = mounts
+        .lines()
+        .filter_map(mount)
+        .max_by_key(|(length, _)| *length);
     longest.map(|(_, kind)| kind).unwrap_or_default()
 }
 

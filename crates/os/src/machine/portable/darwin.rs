@@ -18,7 +18,10 @@ pub(super) fn memory_use() -> Option<MemoryUse> {
     let (result, pages) = unsafe {
         let mut pages: libc::vm_statistics64 = mem::zeroed();
         let place = (&raw mut pages).cast();
-        (libc::host_statistics64(*HOST, libc::HOST_VM_INFO64, place, &raw mut count), pages)
+        (
+            libc::host_statistics64(*HOST, libc::HOST_VM_INFO64, place, &raw mut count),
+            pages,
+        )
     };
     let page_bytes = sysconf(libc::_SC_PAGESIZE)?;
     let bytes = |pages: u32| u64::from(pages) * page_bytes;
@@ -46,7 +49,10 @@ pub(super) fn task() -> Option<Task> {
     let (written, info) = unsafe {
         let mut info: libc::proc_taskallinfo = mem::zeroed();
         let place = (&raw mut info).cast();
-        (libc::proc_pidinfo(libc::getpid(), libc::PROC_PIDTASKALLINFO, 0, place, bytes), info)
+        (
+            libc::proc_pidinfo(libc::getpid(), libc::PROC_PIDTASKALLINFO, 0, place, bytes),
+            info,
+        )
     };
     (written == bytes).then_some(Task {
         resident_bytes: info.ptinfo.pti_resident_size,
@@ -68,11 +74,21 @@ pub(super) fn processor_ticks() -> Vec<ProcessorTicks> {
     }
     // SAFETY: the kernel has mapped four counters for each processor.
     let loads = unsafe { slice::from_raw_parts(list.cast::<[u32; 4]>(), count as usize) };
-    let named =
-        |&[user, system, idle, nice]: &[u32; 4]| ProcessorTicks { user, nice, system, idle };
+    let named = |&[user, system, idle, nice]: &[u32; 4]| ProcessorTicks {
+        user,
+        nice,
+        system,
+        idle,
+    };
     let ticks = loads.iter().map(named).collect();
     // SAFETY: the mapping belongs to the caller, and nothing refers to it any more.
-    unsafe { libc::vm_deallocate(mach_task_self_, list.addr(), words as usize * size_of::<u32>()) };
+    unsafe {
+        libc::vm_deallocate(
+            mach_task_self_,
+            list.addr(),
+            words as usize * size_of::<u32>(),
+        )
+    };
     ticks
 }
 
@@ -86,14 +102,25 @@ pub fn product_version() -> Option<String> {
 }
 
 pub fn hardware_id() -> Option<String> {
-    let (mut id, wait) = ([0; 16], libc::timespec { tv_sec: 1, tv_nsec: 0 });
+    let (mut id, wait) = (
+        [0; 16],
+        libc::timespec {
+            tv_sec: 1,
+            tv_nsec: 0,
+        },
+    );
     // SAFETY: the call writes 16 bytes.
     let result = unsafe { libc::gethostuuid(id.as_mut_ptr(), &raw const wait) };
     (result == 0).then(|| uuid::Uuid::from_bytes(id).to_string())
 }
 
 pub fn file_system(path: &Path) -> Option<String> {
-    text(&rustix::fs::statfs(path).ok()?.f_fstypename.map(i8::cast_unsigned))
+    text(
+        &rustix::fs::statfs(path)
+            .ok()?
+            .f_fstypename
+            .map(i8::cast_unsigned),
+    )
 }
 
 fn sysctl_text(name: &CStr) -> Option<String> {
@@ -106,7 +133,12 @@ fn sysctl_text(name: &CStr) -> Option<String> {
 }
 
 fn text(bytes: &[u8]) -> Option<String> {
-    Some(CStr::from_bytes_until_nul(bytes).ok()?.to_string_lossy().into_owned())
+    Some(
+        CStr::from_bytes_until_nul(bytes)
+            .ok()?
+            .to_string_lossy()
+            .into_owned(),
+    )
 }
 
 /// Each call for this port adds a reference to it, so there is only one call.

@@ -13,8 +13,15 @@ pub(super) fn memory_use() -> Option<MemoryUse> {
     let info = sysinfo();
     let bytes = |units| u64::try_from(u128::from(units) * u128::from(info.mem_unit)).ok();
     let (free, inactive) = (bytes(info.freeram)?, bytes(info.bufferram)?);
-    let active = bytes(info.totalram)?.saturating_sub(free).saturating_sub(inactive);
-    Some(MemoryUse { free, active, inactive, wired: 0 })
+    let active = bytes(info.totalram)?
+        .saturating_sub(free)
+        .saturating_sub(inactive);
+    Some(MemoryUse {
+        free,
+        active,
+        inactive,
+        wired: 0,
+    })
 }
 
 /// Each thread counts as a process.

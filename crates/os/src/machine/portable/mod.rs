@@ -49,7 +49,15 @@ pub(super) fn memory() -> io::Result<HostMemory> {
     Ok(memory_of(total, &usage))
 }
 
-fn memory_of(total: u64, &MemoryUse { free, active, inactive, wired }: &MemoryUse) -> HostMemory {
+fn memory_of(
+    total: u64,
+    &MemoryUse {
+        free,
+        active,
+        inactive,
+        wired,
+    }: &MemoryUse,
+) -> HostMemory {
     let available = free.saturating_add(inactive).min(total);
     let used = total - available;
     HostMemory {
@@ -86,8 +94,17 @@ pub(super) fn virtualization() -> (String, String) {
 pub(super) fn processors() -> Vec<HostCpu> {
     let count = sysconf(libc::_SC_NPROCESSORS_ONLN).and_then(|count| count.try_into().ok());
     let model_name = kernel::processor_model().unwrap_or_default();
-    let model = HostCpu { cores: 1, model_name, ..HostCpu::default() };
-    (0..count.unwrap_or(0)).map(|cpu| HostCpu { cpu, ..model.clone() }).collect()
+    let model = HostCpu {
+        cores: 1,
+        model_name,
+        ..HostCpu::default()
+    };
+    (0..count.unwrap_or(0))
+        .map(|cpu| HostCpu {
+            cpu,
+            ..model.clone()
+        })
+        .collect()
 }
 
 pub(super) fn ticks() -> BTreeMap<String, Ticks> {
@@ -99,7 +116,16 @@ fn ticks_of(processors: &[ProcessorTicks]) -> BTreeMap<String, Ticks> {
         let user = u64::from(ticks.user) + u64::from(ticks.nice);
         let (system, idle) = (u64::from(ticks.system), u64::from(ticks.idle));
         let all = user + system + idle;
-        (format!("cpu{number}"), Ticks { user, system, idle, iowait: None, all })
+        (
+            format!("cpu{number}"),
+            Ticks {
+                user,
+                system,
+                idle,
+                iowait: None,
+                all,
+            },
+        )
     });
     named.collect()
 }
@@ -107,7 +133,10 @@ fn ticks_of(processors: &[ProcessorTicks]) -> BTreeMap<String, Ticks> {
 pub(super) fn process() -> Option<Process> {
     let task = kernel::task();
     let of_task = |field: fn(&Task) -> u64| task.as_ref().map(field).map(count_as_f64);
-    let slots = task.as_ref().map(|task| task.descriptor_slots).or_else(descriptors_max);
+    let slots = task
+        .as_ref()
+        .map(|task| task.descriptor_slots)
+        .or_else(descriptors_max);
     Some(Process {
         resident_bytes: of_task(|task| task.resident_bytes),
         virtual_bytes: of_task(|task| task.virtual_bytes),
@@ -125,10 +154,17 @@ fn count_descriptors(slots: u64, is_open: impl Fn(c_int) -> bool) -> Option<usiz
     if slots > DESCRIPTORS_TRIED_MAX && is_open(DESCRIPTORS_TRIED_MAX - 1) {
         return None;
     }
-    Some((0..slots.min(DESCRIPTORS_TRIED_MAX)).filter(|number| is_open(*number)).count())
+    Some(
+        (0..slots.min(DESCRIPTORS_TRIED_MAX))
+            .filter(|number| is_open(*number))
+            .count(),
+    )
 }
 
-#[expect(unsafe_code, reason = "rustix takes only descriptors that are known to be open")]
+#[expect(
+    unsafe_code,
+    reason = "rustix takes only descriptors that are known to be open"
+)]
 fn is_open(descriptor: c_int) -> bool {
     // SAFETY: this command takes any number, and changes nothing.
     unsafe { libc::fcntl(descriptor, libc::F_GETFD) != -1 }
@@ -137,7 +173,9 @@ fn is_open(descriptor: c_int) -> bool {
 #[expect(unsafe_code, reason = "rustix has no sysconf")]
 fn sysconf(name: c_int) -> Option<u64> {
     // SAFETY: the call takes and returns a number.
-    u64::try_from(unsafe { libc::sysconf(name) }).ok().filter(|value| *value > 0)
+    u64::try_from(unsafe { libc::sysconf(name) })
+        .ok()
+        .filter(|value| *value > 0)
 }
 
 /// Each takes a system call, so these take a few milliseconds.
@@ -151,23 +189,61 @@ mod tests {
 
     #[test]
     fn inactive_memory_is_available() {
-        let found =
-            memory_of(1000, &MemoryUse { free: 100, active: 400, inactive: 300, wired: 50 });
-        assert_eq!((found.available, found.used, found.used_percent), (400, 600, 60.0));
-        let found = memory_of(1000, &MemoryUse { free: 900, active: 0, inactive: 300, wired: 0 });
+        let found = memory_of(
+            1000,
+            &MemoryUse {
+                free: 100,
+                active: 400,
+                inactive: 300,
+                wired: 50,
+            },
+        );
+        assert_eq!(
+            (found.available, found.used, found.used_percent),
+            (400, 600, 60.0)
+        );
+        let found = memory_of(
+            1000,
+            &MemoryUse {
+                free: 900,
+                active: 0,
+                inactive: 300,
+                wired: 0,
+            },
+        );
         assert_eq!((found.available, found.used), (1000, 0));
     }
 
     #[test]
     fn time_at_a_low_priority_is_the_time_of_users() {
-        let found = ticks_of(&[ProcessorTicks { user: 1, nice: 2, system: 4, idle: 8 }]);
-        assert_eq!(found["cpu0"], Ticks { user: 3, system: 4, idle: 8, iowait: None, all: 15 });
+        let found = ticks_of(&[ProcessorTicks {
+            user: 1,
+            nice: 2,
+            system: 4,
+            idle: 8,
+        }]);
+        assert_eq!(
+            found["cpu0"],
+            Ticks {
+                user: 3,
+                system: 4,
+                idle: 8,
+                iowait: None,
+                all: 15
+            }
+        );
     }
 
     #[test]
     fn descriptors_are_counted_unless_they_are_too_many() {
-        assert_eq!(count_descriptors(256, |number| number < 3 || number == 255), Some(4));
-        assert_eq!(count_descriptors(u64::MAX, |number| number < 300), Some(300));
+        assert_eq!(
+            count_descriptors(256, |number| number < 3 || number == 255),
+            Some(4)
+        );
+        assert_eq!(
+            count_descriptors(u64::MAX, |number| number < 300),
+            Some(300)
+        );
         assert_eq!(count_descriptors(u64::MAX, |number| number < 20_000), None);
         let file = tempfile::tempfile().unwrap();
         assert!(is_open(file.as_raw_fd()) && !is_open(c_int::MAX));

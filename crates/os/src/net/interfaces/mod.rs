@@ -60,7 +60,11 @@ impl InterfaceAddress {
     /// The address of this family that ends with these bits.
     pub fn with_bits(&self, bits: u128) -> IpAddr {
         let all @ [.., a, b, c, d] = bits.to_be_bytes();
-        if self.address.is_ipv4() { [a, b, c, d].into() } else { all.into() }
+        if self.address.is_ipv4() {
+            [a, b, c, d].into()
+        } else {
+            all.into()
+        }
     }
 
     /// As in `10.1.2.3/24`; without the prefix if it is the whole address.
@@ -74,9 +78,17 @@ impl InterfaceAddress {
 
 impl fmt::Display for InterfaceAddress {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Interface { name, index, hardware_address, .. } = &self.interface;
+        let Interface {
+            name,
+            index,
+            hardware_address,
+            ..
+        } = &self.interface;
         let (address, flags) = (self.with_prefix(), self.interface.flags());
-        write!(out, "{address} {{{index} {name} {hardware_address} {flags}}}")
+        write!(
+            out,
+            "{address} {{{index} {name} {hardware_address} {flags}}}"
+        )
     }
 }
 
@@ -107,17 +119,25 @@ pub fn read() -> Vec<InterfaceAddress> {
     for entry in getifaddrs().into_iter().flatten() {
         // An address may have a label, as in `eth0:1`.
         let name = entry.interface_name.split(':').next().unwrap_or_default();
-        let interface = interfaces.entry(name.to_owned()).or_insert_with(|| Interface {
-            name: name.to_owned(),
-            index: index_of(name).unwrap_or_default(),
-            hardware_address: String::new(),
-            flags: entry.flags,
-            has_default_route: false,
-            has_other_default_route: false,
-        });
+        let interface = interfaces
+            .entry(name.to_owned())
+            .or_insert_with(|| Interface {
+                name: name.to_owned(),
+                index: index_of(name).unwrap_or_default(),
+                hardware_address: String::new(),
+                flags: entry.flags,
+                has_default_route: false,
+                has_other_default_route: false,
+            });
         // The system lists an interface before its addresses, if it has a hardware address.
-        if let Some(link) = entry.address.as_ref().and_then(SockaddrStorage::as_link_addr) {
-            let octets = link.addr().filter(|octets| octets.iter().any(|octet| *octet != 0));
+        if let Some(link) = entry
+            .address
+            .as_ref()
+            .and_then(SockaddrStorage::as_link_addr)
+        {
+            let octets = link
+                .addr()
+                .filter(|octets| octets.iter().any(|octet| *octet != 0));
             let octets = octets.iter().flatten().map(|octet| format!("{octet:02x}"));
             interface.hardware_address = octets.collect::<Vec<String>>().join(":");
         } else if let Some(address) = entry.address.as_ref().and_then(ip) {
@@ -128,7 +148,11 @@ pub fn read() -> Vec<InterfaceAddress> {
     }
     let complete = |(name, address, prefix_bits)| {
         let interface = interfaces.get(&name)?.clone();
-        Some(InterfaceAddress { interface, address, prefix_bits })
+        Some(InterfaceAddress {
+            interface,
+            address,
+            prefix_bits,
+        })
     };
     let mut addresses: Vec<InterfaceAddress> = found.into_iter().filter_map(complete).collect();
     addresses.sort_by_key(|address| address.interface.index);
@@ -172,10 +196,19 @@ mod tests {
     #[test]
     fn this_machine_has_its_loopback_address() {
         let found = read();
-        let loopback =
-            found.iter().find(|entry| entry.address == std::net::Ipv4Addr::LOCALHOST).unwrap();
-        let name = if cfg!(target_os = "macos") { "lo0" } else { "lo" };
-        assert_eq!((loopback.interface.name.as_str(), loopback.prefix_bits), (name, 8));
+        let loopback = found
+            .iter()
+            .find(|entry| entry.address == std::net::Ipv4Addr::LOCALHOST)
+            .unwrap();
+        let name = if cfg!(target_os = "macos") {
+            "lo0"
+        } else {
+            "lo"
+        };
+        assert_eq!(
+            (loopback.interface.name.as_str(), loopback.prefix_bits),
+            (name, 8)
+        );
         assert!(
             loopback.interface.has(InterfaceFlags::IFF_LOOPBACK) && loopback.interface.index > 0
         );

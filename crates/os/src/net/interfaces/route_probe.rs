@@ -6,7 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use super::{DefaultRoutes, InterfaceAddress, InterfaceFlags};
 
-#[cfg_attr(linux_forms, expect(dead_code, reason = "only its parts are tested on Linux"))]
+#[cfg_attr(
+    linux_forms,
+    expect(dead_code, reason = "only its parts are tested on Linux")
+)]
 pub fn default_routes(addresses: &[InterfaceAddress]) -> DefaultRoutes {
     let ipv4 = source_for(Ipv4Addr::UNSPECIFIED.into(), DISTANT_IPV4.into());
     let ipv6 = source_for(Ipv6Addr::UNSPECIFIED.into(), DISTANT_IPV6.into());
@@ -28,7 +31,10 @@ fn source_for(wildcard: IpAddr, distant: IpAddr) -> Option<IpAddr> {
 /// A route counts as one to a gateway unless its interface is a tunnel.
 fn from_sources(addresses: &[InterfaceAddress], sources: Sources) -> DefaultRoutes {
     let interface_of = |source: Option<IpAddr>| {
-        addresses.iter().find(|entry| Some(entry.address) == source).map(|entry| &entry.interface)
+        addresses
+            .iter()
+            .find(|entry| Some(entry.address) == source)
+            .map(|entry| &entry.interface)
     };
     let (ipv4, ipv6) = (interface_of(sources.ipv4), interface_of(sources.ipv6));
     let to_gateway = ipv4.filter(|interface| !interface.has(InterfaceFlags::IFF_POINTOPOINT));
@@ -56,7 +62,11 @@ mod tests {
             has_default_route: false,
             has_other_default_route: false,
         };
-        InterfaceAddress { interface, address: address.parse().unwrap(), prefix_bits: 24 }
+        InterfaceAddress {
+            interface,
+            address: address.parse().unwrap(),
+            prefix_bits: 24,
+        }
     }
 
     #[test]
@@ -72,15 +82,24 @@ mod tests {
             ("", "fd00::3", (None, Some("en1"))),
             ("", "", (None, None)),
         ] {
-            let sources = Sources { ipv4: ipv4.parse().ok(), ipv6: ipv6.parse().ok() };
+            let sources = Sources {
+                ipv4: ipv4.parse().ok(),
+                ipv6: ipv6.parse().ok(),
+            };
             let found = from_sources(&machine, sources);
-            assert_eq!((found.to_gateway.as_deref(), found.other.as_deref()), expected);
+            assert_eq!(
+                (found.to_gateway.as_deref(), found.other.as_deref()),
+                expected
+            );
         }
     }
 
     #[test]
     fn the_system_tells_the_source_address() {
         let loopback = Ipv4Addr::LOCALHOST.into();
-        assert_eq!(source_for(Ipv4Addr::UNSPECIFIED.into(), loopback), Some(loopback));
+        assert_eq!(
+            source_for(Ipv4Addr::UNSPECIFIED.into(), loopback),
+            Some(loopback)
+        );
     }
 }

@@ -7,7 +7,10 @@ pub fn default_routes(_: &[InterfaceAddress]) -> DefaultRoutes {
     let file = |path: &str| read_lossy(path).unwrap_or_default();
     let routes = file("/proc/net/route");
     let other = default_ipv4(&routes, 0).or_else(|| default_ipv6(&file("/proc/net/ipv6_route")));
-    DefaultRoutes { to_gateway: default_ipv4(&routes, GATEWAY), other }
+    DefaultRoutes {
+        to_gateway: default_ipv4(&routes, GATEWAY),
+        other,
+    }
 }
 
 /// A route that refuses packets.
@@ -17,7 +20,9 @@ const GATEWAY: u32 = 0x2;
 
 /// The interface of the first default route with some flags, as `/proc/net/route` has it.
 fn default_ipv4(routes: &str, needed: u32) -> Option<String> {
-    let mut columns = routes.lines().map(|line| line.split_whitespace().collect::<Vec<&str>>());
+    let mut columns = routes
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<&str>>());
     columns.find_map(|columns| match columns.as_slice() {
         [name, "00000000", _, flags, _, _, _, "00000000", ..] => usable(name, flags, needed),
         _ => None,
@@ -26,7 +31,9 @@ fn default_ipv4(routes: &str, needed: u32) -> Option<String> {
 
 /// The same of `/proc/net/ipv6_route`.
 fn default_ipv6(routes: &str) -> Option<String> {
-    let mut columns = routes.lines().map(|line| line.split_whitespace().collect::<Vec<&str>>());
+    let mut columns = routes
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<&str>>());
     columns.find_map(|columns| match columns.as_slice() {
         [destination, "00", _, _, _, _, _, _, flags, name]
             if destination.trim_start_matches('0').is_empty() =>

@@ -19,14 +19,23 @@ impl Gauge {
     pub fn count_written(&self, _bytes: usize) {}
 
     /// All is zero if the system does not tell.
-    #[expect(unsafe_code, reason = "neither the standard library nor rustix reads TCP_INFO")]
+    #[expect(
+        unsafe_code,
+        reason = "neither the standard library nor rustix reads TCP_INFO"
+    )]
     pub fn peer(&self, fd: RawFd) -> PeerState {
         let mut length = libc::socklen_t::try_from(size_of::<libc::tcp_info>()).unwrap_or_default();
         // SAFETY: the struct has only numbers, and the system writes at most `length` bytes of it.
         let info = unsafe {
             let mut info: libc::tcp_info = std::mem::zeroed();
             let place = (&raw mut info).cast();
-            libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, place, &raw mut length);
+            libc::getsockopt(
+                fd,
+                libc::IPPROTO_TCP,
+                libc::TCP_INFO,
+                place,
+                &raw mut length,
+            );
             info
         };
         let time = |ms: u32| Duration::from_millis(ms.into());

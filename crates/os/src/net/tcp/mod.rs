@@ -31,7 +31,10 @@ impl Observer {
     #[inline]
     pub fn new(socket: &impl AsFd, dead_after: Duration) -> Observer {
         let fd = socket.as_fd().as_raw_fd();
-        Observer { fd, gauge: Gauge::new(fd, dead_after) }
+        Observer {
+            fd,
+            gauge: Gauge::new(fd, dead_after),
+        }
     }
 
     /// To be called after each write to the socket.
@@ -52,7 +55,10 @@ impl Observer {
         let _ = SockRef::from(&self.socket()).set_linger(Some(Duration::ZERO));
     }
 
-    #[expect(unsafe_code, reason = "hyper hides the socket of a connection that it has upgraded")]
+    #[expect(
+        unsafe_code,
+        reason = "hyper hides the socket of a connection that it has upgraded"
+    )]
     fn socket(&self) -> BorrowedFd<'_> {
         // SAFETY: an observer is used only while its socket is open.
         unsafe { BorrowedFd::borrow_raw(self.fd) }
@@ -119,7 +125,10 @@ impl Keepalive {
 
 /// Rounds up. socket2 would round down, and the system refuses zero.
 fn whole_seconds(time: Duration) -> Duration {
-    Duration::from_secs(time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0)))
+    Duration::from_secs(
+        time.as_secs()
+            .saturating_add(u64::from(time.subsec_nanos() > 0)),
+    )
 }
 
 /// Listens on a bound socket, with more room for waiting connections than the standard library asks
@@ -166,7 +175,9 @@ mod tests {
         assert!(!is_client_gone(&Errno::MFILE.into()));
         assert!(!is_client_gone(&Errno::AGAIN.into()));
         let not_listening = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        let error = std::net::TcpListener::from(not_listening).accept().unwrap_err();
+        let error = std::net::TcpListener::from(not_listening)
+            .accept()
+            .unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         assert!(!is_client_gone(&error));
     }
@@ -175,10 +186,19 @@ mod tests {
     fn keepalive_rounds_its_times_up_to_seconds() {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         let (idle, interval) = (Duration::from_millis(2500), Duration::from_millis(1));
-        Keepalive { idle, interval, probes: 4 }.enable(&socket).unwrap();
+        Keepalive {
+            idle,
+            interval,
+            probes: 4,
+        }
+        .enable(&socket)
+        .unwrap();
         assert!(socket.keepalive().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(3));
-        assert_eq!(socket.tcp_keepalive_interval().unwrap(), Duration::from_secs(1));
+        assert_eq!(
+            socket.tcp_keepalive_interval().unwrap(),
+            Duration::from_secs(1)
+        );
         assert_eq!(socket.tcp_keepalive_retries().unwrap(), 4);
     }
 
@@ -186,14 +206,25 @@ mod tests {
     fn silence_counts_only_if_the_peer_was_asked() {
         let is_dead = |[heard_s, sent_s]: [u64; 2], has_unacknowledged, unanswered_probes| {
             let [since_heard, since_sent] = [heard_s, sent_s].map(Duration::from_secs);
-            let known = PeerState { since_heard, since_sent, ..PeerState::default() };
-            PeerState { has_unacknowledged, unanswered_probes, ..known }
-                .is_dead(Duration::from_secs(60))
+            let known = PeerState {
+                since_heard,
+                since_sent,
+                ..PeerState::default()
+            };
+            PeerState {
+                has_unacknowledged,
+                unanswered_probes,
+                ..known
+            }
+            .is_dead(Duration::from_secs(60))
         };
         assert!(is_dead([61, 9], true, 0), "it ignores repeated data");
         assert!(is_dead([250, 3600], false, 2), "it has died during a pause");
         assert!(!is_dead([59, 9], true, 0));
-        assert!(!is_dead([120, 3600], false, 1), "the answer to a probe is on its way");
+        assert!(
+            !is_dead([120, 3600], false, 1),
+            "the answer to a probe is on its way"
+        );
         assert!(!is_dead([100, 100], true, 0), "it answers, but has no room");
         assert!(!is_dead([100, 0], true, 0), "the data has just left");
     }

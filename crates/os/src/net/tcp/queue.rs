@@ -24,7 +24,8 @@ impl Gauge {
     }
 
     pub fn peer(&self, fd: RawFd) -> PeerState {
-        self.progress().look(system::queued_bytes(fd), Instant::now())
+        self.progress()
+            .look(system::queued_bytes(fd), Instant::now())
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -40,7 +41,10 @@ struct Progress {
 
 impl Progress {
     fn new(now: Instant) -> Progress {
-        Progress { expected_bytes: 0, advanced_at: now }
+        Progress {
+            expected_bytes: 0,
+            advanced_at: now,
+        }
     }
 
     fn count_written(&mut self, bytes: usize, now: Instant) {
@@ -56,16 +60,27 @@ impl Progress {
         let (is_closed, queued_bytes) = (queued_bytes.is_none(), queued_bytes.unwrap_or(0));
         // The queue may also be longer: Linux counts the end of the stream as a byte.
         if queued_bytes != self.expected_bytes {
-            *self = Progress { expected_bytes: queued_bytes, advanced_at: now };
+            *self = Progress {
+                expected_bytes: queued_bytes,
+                advanced_at: now,
+            };
         }
         let since_sent = now.saturating_duration_since(self.advanced_at);
-        PeerState { since_sent, has_unsent: queued_bytes > 0, is_closed, ..PeerState::default() }
+        PeerState {
+            since_sent,
+            has_unsent: queued_bytes > 0,
+            is_closed,
+            ..PeerState::default()
+        }
     }
 }
 
 /// Source: macOS manual page tcp(4); XNU's `netinet/tcp.h` and `netinet/tcp_fsm.h`.
 #[cfg(target_os = "macos")]
-#[expect(unsafe_code, reason = "neither the standard library nor rustix has these options")]
+#[expect(
+    unsafe_code,
+    reason = "neither the standard library nor rustix has these options"
+)]
 mod system {
     use libc::{IPPROTO_TCP, TCP_CONNECTION_INFO, c_int, socklen_t, tcp_connection_info};
 
@@ -82,7 +97,9 @@ mod system {
             info
         };
         let is_open = !matches!(info.tcpi_state, TCPS_CLOSED | TCPS_TIME_WAIT);
-        usize::try_from(info.tcpi_snd_sbbytes).ok().filter(|_| is_open)
+        usize::try_from(info.tcpi_snd_sbbytes)
+            .ok()
+            .filter(|_| is_open)
     }
 
     /// Ends the connection if repeated data gets no answer. A closed window does not count.
@@ -106,12 +123,17 @@ mod system {
     use super::{Duration, RawFd};
 
     /// The bytes that the peer has not acknowledged; none if the connection is over.
-    #[expect(unsafe_code, reason = "neither the standard library nor rustix has this request")]
+    #[expect(
+        unsafe_code,
+        reason = "neither the standard library nor rustix has this request"
+    )]
     pub fn queued_bytes(fd: RawFd) -> Option<usize> {
         let mut bytes: libc::c_int = 0;
         // SAFETY: the socket is open, and the system writes one `int`.
         unsafe {
-            socket2::SockRef::from(&BorrowedFd::borrow_raw(fd)).peer_addr().ok()?;
+            socket2::SockRef::from(&BorrowedFd::borrow_raw(fd))
+                .peer_addr()
+                .ok()?;
             libc::ioctl(fd, libc::TIOCOUTQ, &raw mut bytes);
         }
         usize::try_from(bytes).ok()
@@ -135,16 +157,31 @@ mod tests {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let pause = |progress: &mut Progress, queued_bytes, seconds| {
-            progress.look(queued_bytes, at(seconds)).pause().map(|pause| pause.as_secs())
+            progress
+                .look(queued_bytes, at(seconds))
+                .pause()
+                .map(|pause| pause.as_secs())
         };
         let progress = &mut Progress::new(start);
         assert_eq!(pause(progress, Some(0), 50), None);
         progress.count_written(100, at(60));
-        assert_eq!(pause(progress, Some(100), 62), Some(2), "idle time does not count");
+        assert_eq!(
+            pause(progress, Some(100), 62),
+            Some(2),
+            "idle time does not count"
+        );
         progress.count_written(50, at(63));
-        assert_eq!(pause(progress, Some(150), 65), Some(5), "a write is not progress");
+        assert_eq!(
+            pause(progress, Some(150), 65),
+            Some(5),
+            "a write is not progress"
+        );
         progress.count_written(30, at(66));
-        assert_eq!(pause(progress, Some(150), 67), Some(0), "it took as much as was added");
+        assert_eq!(
+            pause(progress, Some(150), 67),
+            Some(0),
+            "it took as much as was added"
+        );
         assert_eq!(pause(progress, Some(150), 70), Some(3));
         assert_eq!(pause(progress, None, 71), None);
     }
@@ -155,7 +192,10 @@ mod tests {
         let mut writer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (reader, _) = listener.accept().unwrap();
         let (fd, dead_after) = (writer.as_raw_fd(), Duration::from_secs(60));
-        let (gauge, observer) = (Gauge::new(fd, dead_after), Observer::new(&writer, dead_after));
+        let (gauge, observer) = (
+            Gauge::new(fd, dead_after),
+            Observer::new(&writer, dead_after),
+        );
         let look = || [gauge.peer(fd), observer.peer()].map(|end| (end.has_unsent, end.is_closed));
         assert_eq!(look(), [(false, false); 2]);
 

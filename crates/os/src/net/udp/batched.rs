@@ -22,7 +22,10 @@ pub fn receive<const BYTES: usize>(
 ) -> io::Result<Vec<Option<(usize, Path)>>> {
     let control = is_for_all.then(|| cmsg_space!(in6_pktinfo));
     let mut headers = MultiHeaders::preallocate(buffers.len(), control);
-    let mut parts: Vec<_> = buffers.iter_mut().map(|one| [IoSliceMut::new(one)]).collect();
+    let mut parts: Vec<_> = buffers
+        .iter_mut()
+        .map(|one| [IoSliceMut::new(one)])
+        .collect();
     let flags = MsgFlags::MSG_DONTWAIT;
     let packets = recvmmsg(socket, &mut headers, &mut parts, flags, None)?.map(|packet| {
         let source = packet.cmsgs().ok()?.find_map(|control| match control {
@@ -30,7 +33,13 @@ pub fn receive<const BYTES: usize>(
             ControlMessageOwned::Ipv6PacketInfo(info) => Source::V6(info).for_answers(),
             _ => None,
         });
-        Some((packet.bytes, Path { client: standard(&packet.address?)?, source }))
+        Some((
+            packet.bytes,
+            Path {
+                client: standard(&packet.address?)?,
+                source,
+            },
+        ))
     });
     Ok(packets.collect())
 }
@@ -45,13 +54,33 @@ pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
         [(_, path), ..] => &path.source,
     };
     let control = source.as_ref().map(|source| match source {
-        Source::V4(info) => (ControlMessage::Ipv4PacketInfo(info), cmsg_space!(in_pktinfo)),
-        Source::V6(info) => (ControlMessage::Ipv6PacketInfo(info), cmsg_space!(in6_pktinfo)),
+        Source::V4(info) => (
+            ControlMessage::Ipv4PacketInfo(info),
+            cmsg_space!(in_pktinfo),
+        ),
+        Source::V6(info) => (
+            ControlMessage::Ipv6PacketInfo(info),
+            cmsg_space!(in6_pktinfo),
+        ),
     });
     let (control, space) = control.unzip();
     let mut headers = MultiHeaders::<SockaddrStorage>::preallocate(answers.len(), space);
-    let parts: Vec<_> = answers.iter().map(|(bytes, _)| [IoSlice::new(bytes)]).collect();
-    let clients: Vec<_> = answers.iter().map(|(_, path)| Some(path.client.into())).collect();
+    let parts: Vec<_> = answers
+        .iter()
+        .map(|(bytes, _)| [IoSlice::new(bytes)])
+        .collect();
+    let clients: Vec<_> = answers
+        .iter()
+        .map(|(_, path)| Some(path.client.into()))
+        .collect();
     let flags = MsgFlags::MSG_DONTWAIT;
-    Ok(sendmmsg(socket, &mut headers, &parts, &clients, control.as_slice(), flags)?.count())
+    Ok(sendmmsg(
+        socket,
+        &mut headers,
+        &parts,
+        &clients,
+        control.as_slice(),
+        flags,
+    )?
+    .count())
 }

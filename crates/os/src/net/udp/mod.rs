@@ -103,7 +103,11 @@ impl AnsweringSocket {
                 Ok(packets) => packets.len() < buffers.len(),
                 Err(error) => error.kind() == ErrorKind::WouldBlock,
             };
-            if is_drained { Err(io::Error::from(ErrorKind::WouldBlock)) } else { Ok(()) }
+            if is_drained {
+                Err(io::Error::from(ErrorKind::WouldBlock))
+            } else {
+                Ok(())
+            }
         });
         received
     }
@@ -130,13 +134,20 @@ impl Source {
         match self {
             Source::V4(in_pktinfo { ipi_spec_dst, .. }) => {
                 let ipi_addr = in_addr { s_addr: 0 };
-                Some(Source::V4(in_pktinfo { ipi_ifindex: 0, ipi_spec_dst, ipi_addr }))
+                Some(Source::V4(in_pktinfo {
+                    ipi_ifindex: 0,
+                    ipi_spec_dst,
+                    ipi_addr,
+                }))
             }
             Source::V6(info) => {
                 let address = Ipv6Addr::from(info.ipi6_addr.s6_addr);
                 let is_of_link = address.is_unicast_link_local();
                 let ipi6_ifindex = if is_of_link { info.ipi6_ifindex } else { 0 };
-                let source = Source::V6(in6_pktinfo { ipi6_ifindex, ..info });
+                let source = Source::V6(in6_pktinfo {
+                    ipi6_ifindex,
+                    ..info
+                });
                 (!address.is_multicast()).then_some(source)
             }
         }
@@ -149,14 +160,26 @@ fn send_one(socket: RawFd, bytes: &[u8], path: &Path) -> io::Result<()> {
         Source::V6(info) => ControlMessage::Ipv6PacketInfo(info),
     });
     let (parts, client) = ([IoSlice::new(bytes)], SockaddrStorage::from(path.client));
-    sendmsg(socket, &parts, control.as_slice(), MsgFlags::MSG_DONTWAIT, Some(&client))?;
+    sendmsg(
+        socket,
+        &parts,
+        control.as_slice(),
+        MsgFlags::MSG_DONTWAIT,
+        Some(&client),
+    )?;
     Ok(())
 }
 
 #[inline]
 fn standard(address: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = address.as_sockaddr_in().map(|address| SocketAddr::from(*address));
-    v4.or_else(|| address.as_sockaddr_in6().map(|address| SocketAddr::from(*address)))
+    let v4 = address
+        .as_sockaddr_in()
+        .map(|address| SocketAddr::from(*address));
+    v4.or_else(|| {
+        address
+            .as_sockaddr_in6()
+            .map(|address| SocketAddr::from(*address))
+    })
 }
 
 /// The addresses of a name to send datagrams to, each only if the one before has failed.
@@ -164,9 +187,13 @@ fn standard(address: &SockaddrStorage) -> Option<SocketAddr> {
 /// That is the resolver's first choice. But macOS lists `::1` first for `localhost`, and many
 /// programs listen only for IPv4. A refusal on this machine comes at once, so both can be tried.
 pub fn targets(found: &[SocketAddr]) -> Vec<SocketAddr> {
-    let Some(first) = found.first() else { return Vec::new() };
+    let Some(first) = found.first() else {
+        return Vec::new();
+    };
     let is_local_ipv6 = first.is_ipv6() && first.ip().is_loopback();
-    let ipv4 = found.iter().find(|address| is_local_ipv6 && address.is_ipv4());
+    let ipv4 = found
+        .iter()
+        .find(|address| is_local_ipv6 && address.is_ipv4());
     [first].into_iter().chain(ipv4).copied().collect()
 }
 
@@ -188,7 +215,9 @@ mod tests {
         let (question, path) = socket.receive(&mut buffers).await.unwrap().next().unwrap();
         assert_eq!(question, b"question");
         // The system refuses the first one, which must not stop the second.
-        socket.send(&[(vec![0; 70_000], path), (b"answer".to_vec(), path)]).await;
+        socket
+            .send(&[(vec![0; 70_000], path), (b"answer".to_vec(), path)])
+            .await;
         let answer = timeout(Duration::from_secs(10), client.recv_from(&mut buffer));
         let (length, from) = answer.await.unwrap().unwrap();
         assert_eq!((length, from.port()), (6, port));
@@ -196,7 +225,10 @@ mod tests {
     }
 
     #[tokio::test]
-    #[cfg_attr(tribune_portable, ignore = "needs loopback addresses other than 127.0.0.1")]
+    #[cfg_attr(
+        tribune_portable,
+        ignore = "needs loopback addresses other than 127.0.0.1"
+    )]
     async fn an_answer_comes_from_the_address_that_was_asked() {
         let ip = |last| IpAddr::from(Ipv4Addr::new(127, 0, 8, last));
         for bound in ["0.0.0.0:0", "[::]:0"] {
@@ -206,7 +238,11 @@ mod tests {
                 continue;
             };
             for last in [1, 2, 3] {
-                assert_eq!(answered_from(&socket, ip(9), ip(last)).await.ip(), ip(last), "{bound}");
+                assert_eq!(
+                    answered_from(&socket, ip(9), ip(last)).await.ip(),
+                    ip(last),
+                    "{bound}"
+                );
             }
         }
     }

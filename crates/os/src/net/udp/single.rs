@@ -59,30 +59,44 @@ fn receive_one(
     let mut control = is_for_all.then(|| cmsg_space!(in6_pktinfo));
     let (mut parts, flags) = ([IoSliceMut::new(buffer)], MsgFlags::MSG_DONTWAIT);
     let packet = recvmsg::<SockaddrStorage>(socket, &mut parts, control.as_deref_mut(), flags)?;
-    let source = packet.cmsgs().into_iter().flatten().find_map(|control| match control {
-        ControlMessageOwned::Ipv4PacketInfo(info) => {
-            ipv4_source(info.ipi_addr.s_addr.to_ne_bytes().into())
-        }
-        ControlMessageOwned::Ipv6PacketInfo(info) => {
-            let mapped = Ipv6Addr::from(info.ipi6_addr.s6_addr).to_ipv4_mapped();
-            mapped.map_or_else(|| Source::V6(info).for_answers(), ipv4_source)
-        }
-        _ => None,
-    });
+    let source = packet
+        .cmsgs()
+        .into_iter()
+        .flatten()
+        .find_map(|control| match control {
+            ControlMessageOwned::Ipv4PacketInfo(info) => {
+                ipv4_source(info.ipi_addr.s_addr.to_ne_bytes().into())
+            }
+            ControlMessageOwned::Ipv6PacketInfo(info) => {
+                let mapped = Ipv6Addr::from(info.ipi6_addr.s6_addr).to_ipv4_mapped();
+                mapped.map_or_else(|| Source::V6(info).for_answers(), ipv4_source)
+            }
+            _ => None,
+        });
     let client = packet.address.as_ref().and_then(standard);
     Ok(client.map(|client| (packet.bytes, Path { client, source })))
 }
 
 /// None for the address of a group.
 fn ipv4_source(asked: Ipv4Addr) -> Option<Source> {
-    let address = in_addr { s_addr: u32::from_ne_bytes(asked.octets()) };
-    let info = in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: address, ipi_addr: address };
-    Source::V4(info).for_answers().filter(|_| !asked.is_multicast() && !asked.is_broadcast())
+    let address = in_addr {
+        s_addr: u32::from_ne_bytes(asked.octets()),
+    };
+    let info = in_pktinfo {
+        ipi_ifindex: 0,
+        ipi_spec_dst: address,
+        ipi_addr: address,
+    };
+    Source::V4(info)
+        .for_answers()
+        .filter(|_| !asked.is_multicast() && !asked.is_broadcast())
 }
 
 /// Sends the first answer. Returns how many were sent.
 pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
-    let Some((bytes, path)) = answers.first() else { return Ok(0) };
+    let Some((bytes, path)) = answers.first() else {
+        return Ok(0);
+    };
     send_one(socket, bytes, path)?;
     Ok(1)
 }
@@ -100,19 +114,35 @@ mod tests {
 
     #[test]
     fn only_an_empty_socket_ends_a_batch_early() {
-        let path = Path { client: (Ipv4Addr::LOCALHOST, 1).into(), source: None };
-        let outcomes = [Ok(1), Err(ErrorKind::OutOfMemory), Ok(2), Err(ErrorKind::WouldBlock)];
+        let path = Path {
+            client: (Ipv4Addr::LOCALHOST, 1).into(),
+            source: None,
+        };
+        let outcomes = [
+            Ok(1),
+            Err(ErrorKind::OutOfMemory),
+            Ok(2),
+            Err(ErrorKind::WouldBlock),
+        ];
         let mut outcomes = outcomes.into_iter();
-        let packets = fill(&mut [[0; 16]; 5], |_| Ok(Some((outcomes.next().unwrap()?, path))));
+        let packets = fill(&mut [[0; 16]; 5], |_| {
+            Ok(Some((outcomes.next().unwrap()?, path)))
+        });
         let packets = packets.unwrap();
-        assert!(matches!(packets[..], [Some((1, _)), None, Some((2, _))]), "{packets:?}");
+        assert!(
+            matches!(packets[..], [Some((1, _)), None, Some((2, _))]),
+            "{packets:?}"
+        );
     }
 
     #[tokio::test]
     async fn a_large_answer_comes_from_the_address_that_was_asked() {
         // Not every machine has the second address.
         let addresses = [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 8, 5)];
-        for asked in addresses.into_iter().filter(|ip| UdpSocket::bind((*ip, 0)).is_ok()) {
+        for asked in addresses
+            .into_iter()
+            .filter(|ip| UdpSocket::bind((*ip, 0)).is_ok())
+        {
             for bound in ["0.0.0.0:0", "[::]:0"] {
                 let Ok(socket) = UdpSocket::bind(bound) else {
                     // A machine without IPv6.
@@ -122,17 +152,27 @@ mod tests {
                 let socket = AnsweringSocket::new(socket).unwrap().socket;
                 allow_large_packets(&socket).unwrap();
                 let client = UdpSocket::bind("127.0.0.1:0").unwrap();
-                client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+                client
+                    .set_read_timeout(Some(Duration::from_secs(10)))
+                    .unwrap();
                 // It now takes answers only from this address.
-                client.connect((asked, socket.local_addr().unwrap().port())).unwrap();
+                client
+                    .connect((asked, socket.local_addr().unwrap().port()))
+                    .unwrap();
                 client.send(b"question").unwrap();
                 socket.readable().await.unwrap();
 
                 let packets = receive(socket.as_raw_fd(), true, &mut [[0; 16]; 2]).unwrap();
-                let [Some((8, path))] = packets[..] else { panic!("{packets:?}") };
+                let [Some((8, path))] = packets[..] else {
+                    panic!("{packets:?}")
+                };
                 assert!(matches!(path.source, Some(Source::V4(_))), "{path:?}");
                 send(socket.as_raw_fd(), &[(vec![0; 20_000], path)]).unwrap();
-                assert_eq!(client.recv(&mut vec![0; 30_000]).unwrap(), 20_000, "{bound}");
+                assert_eq!(
+                    client.recv(&mut vec![0; 30_000]).unwrap(),
+                    20_000,
+                    "{bound}"
+                );
             }
         }
     }

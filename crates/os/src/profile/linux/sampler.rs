@@ -2,7 +2,10 @@
 //! runs, and that thread records its own stack.
 //!
 //! Invariant: the handler of the signal neither allocates nor waits for a lock.
-#![expect(unsafe_code, reason = "signal handlers and interval timers have no safe interface")]
+#![expect(
+    unsafe_code,
+    reason = "signal handlers and interval timers have no safe interface"
+)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -34,7 +37,10 @@ impl Sampler {
     /// # Errors
     /// If another profile is being made.
     pub fn start() -> io::Result<Sampler> {
-        Ok(Sampler { sampling: Sampling::start()?, counts: BTreeMap::new() })
+        Ok(Sampler {
+            sampling: Sampling::start()?,
+            counts: BTreeMap::new(),
+        })
     }
 
     /// Makes room for further samples. To be called several times a second.
@@ -42,7 +48,10 @@ impl Sampler {
         let mut samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
         for stack in samples.iter_mut().flat_map(|samples| samples.drain(..)) {
             let has_room = self.counts.len() < STACKS_MAX || self.counts.contains_key(&stack);
-            *self.counts.entry(if has_room { stack } else { [0; DEPTH_MAX] }).or_default() += 1;
+            *self
+                .counts
+                .entry(if has_room { stack } else { [0; DEPTH_MAX] })
+                .or_default() += 1;
         }
     }
 
@@ -58,10 +67,14 @@ fn with_names(counts: BTreeMap<Stack, u64>) -> Vec<(Vec<Name>, u64)> {
     addresses.extend(counts.keys().flatten().filter(|address| **address != 0));
     let known = symbols::names(&addresses);
     let samples = counts.into_iter().map(|(stack, count)| {
-        let names = stack.iter().map_while(|address| known.get(address).cloned());
+        let names = stack
+            .iter()
+            .map_while(|address| known.get(address).cloned());
         let mut names: Vec<Name> = names.collect();
         // The handler, and the call of the system that returns from it.
-        let handler = names.iter().rposition(|name| name.ends_with("sampler::take_sample"));
+        let handler = names
+            .iter()
+            .rposition(|name| name.ends_with("sampler::take_sample"));
         names.drain(..handler.map_or(0, |at| names.len().min(at + 2)));
         (names, count * u64::from(PERIOD_US) * 1000)
     });
@@ -98,16 +111,30 @@ impl Drop for Sampling {
 }
 
 fn set_timer(period_us: u32) -> io::Result<()> {
-    let period = libc::timeval { tv_sec: 0, tv_usec: period_us.into() };
-    let timer = libc::itimerval { it_interval: period, it_value: period };
+    let period = libc::timeval {
+        tv_sec: 0,
+        tv_usec: period_us.into(),
+    };
+    let timer = libc::itimerval {
+        it_interval: period,
+        it_value: period,
+    };
     // SAFETY: the call only reads `timer`.
     let result = unsafe { libc::setitimer(libc::ITIMER_PROF, &timer, ptr::null_mut()) };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if result == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }
 
 extern "C" fn take_sample(_signal: libc::c_int) {
     // If another thread has the lock, or the code that was interrupted, this sample is lost.
-    let Ok(mut samples) = SAMPLES.try_lock() else { return };
-    let Some(samples) = samples.as_mut().filter(|all| all.len() < WAITING_MAX) else { return };
+    let Ok(mut samples) = SAMPLES.try_lock() else {
+        return;
+    };
+    let Some(samples) = samples.as_mut().filter(|all| all.len() < WAITING_MAX) else {
+        return;
+    };
     samples.push(stack::current());
 }

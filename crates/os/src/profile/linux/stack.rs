@@ -1,7 +1,10 @@
 //! The calls that the current thread is in, from the unwinder that the standard library links.
 //!
 //! Source: the Itanium C++ ABI, "Exception Handling", and the Linux Standard Base 5.0, "libgcc_s".
-#![expect(unsafe_code, reason = "the unwinder has no safe interface that avoids allocations")]
+#![expect(
+    unsafe_code,
+    reason = "the unwinder has no safe interface that avoids allocations"
+)]
 
 use std::ffi::{c_int, c_void};
 use std::slice::IterMut;
@@ -24,12 +27,18 @@ pub fn current() -> Stack {
 extern "C" fn record_frame(frame: *mut c_void, free: *mut c_void) -> c_int {
     // SAFETY: `current` passes this type, and does not use it meanwhile.
     let free = unsafe { &mut *free.cast::<IterMut<'_, usize>>() };
-    let Some(slot) = free.next() else { return END_OF_STACK };
+    let Some(slot) = free.next() else {
+        return END_OF_STACK;
+    };
     let mut is_interrupted = 0;
     // SAFETY: the unwinder has passed the frame.
     let address = unsafe { _Unwind_GetIPInfo(frame, &raw mut is_interrupted) };
     // A return address follows its call, so it may belong to the next function.
-    *slot = if is_interrupted == 0 { address.saturating_sub(1) } else { address };
+    *slot = if is_interrupted == 0 {
+        address.saturating_sub(1)
+    } else {
+        address
+    };
     CONTINUE
 }
 
@@ -51,7 +60,11 @@ mod tests {
 
     #[inline(never)]
     fn nested(depth: usize) -> Stack {
-        std::hint::black_box(if depth == 0 { current() } else { nested(depth - 1) })
+        std::hint::black_box(if depth == 0 {
+            current()
+        } else {
+            nested(depth - 1)
+        })
     }
 
     #[test]
@@ -59,7 +72,9 @@ mod tests {
         for (depth, expected) in [(2, 3), (100, DEPTH_MAX - 1)] {
             let stack = nested(depth);
             let names = symbols::names(&stack.into());
-            let calls = stack.iter().filter(|address| names[address].ends_with("tests::nested"));
+            let calls = stack
+                .iter()
+                .filter(|address| names[address].ends_with("tests::nested"));
             assert_eq!(calls.count(), expected, "{names:?}");
         }
     }

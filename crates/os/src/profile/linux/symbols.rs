@@ -35,7 +35,10 @@ fn in_program(addresses: &BTreeSet<usize>) -> Option<HashMap<usize, Name>> {
     let load_offset = entry_point.checked_sub(program.ehdr.e_entry)?;
     let (symbols, strings) = program.symbol_table().ok()??;
     let mut names = HashMap::new();
-    for symbol in symbols.iter().filter(|symbol| symbol.st_symtype() == STT_FUNC) {
+    for symbol in symbols
+        .iter()
+        .filter(|symbol| symbol.st_symtype() == STT_FUNC)
+    {
         let start = usize::try_from(symbol.st_value.checked_add(load_offset)?).ok()?;
         let end = start.checked_add(usize::try_from(symbol.st_size).ok()?)?;
         let mut inside = addresses.range(start..end).peekable();
@@ -73,7 +76,10 @@ mod tests {
         let own = (in_library as *const ()).addr() + 1;
         let of_libc = (libc::getauxval as *const ()).addr() + 1;
         let names = names(&BTreeSet::from([own, of_libc, 1]));
-        assert_eq!(&*names[&own], "tribune_os::profile::linux::symbols::in_library");
+        assert_eq!(
+            &*names[&own],
+            "tribune_os::profile::linux::symbols::in_library"
+        );
         assert!(names[&of_libc].ends_with("getauxval"), "{names:?}");
         assert_eq!(&*names[&1], "0x1");
     }

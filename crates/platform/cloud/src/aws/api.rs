@@ -45,9 +45,19 @@ impl Service {
             region.starts_with("us-gov-") && self != Service::Ecs && !is_dual_stack;
         let needs_suffix = settings.is_true("use_fips_endpoint") && !is_always_fips;
         let suffix = if needs_suffix { "-fips" } else { "" };
-        let partition = PARTITIONS.iter().find(|partition| region.starts_with(partition.prefix));
-        let Partition { domain, dual_stack_domain, .. } = partition.unwrap_or(&COMMERCIAL);
-        let domain = if is_dual_stack { dual_stack_domain } else { domain };
+        let partition = PARTITIONS
+            .iter()
+            .find(|partition| region.starts_with(partition.prefix));
+        let Partition {
+            domain,
+            dual_stack_domain,
+            ..
+        } = partition.unwrap_or(&COMMERCIAL);
+        let domain = if is_dual_stack {
+            dual_stack_domain
+        } else {
+            domain
+        };
         format!("{}{suffix}.{region}.{domain}", self.name())
     }
 }
@@ -59,8 +69,11 @@ struct Partition {
     dual_stack_domain: &'static str,
 }
 
-const COMMERCIAL: Partition =
-    Partition { prefix: "", domain: "amazonaws.com", dual_stack_domain: "api.aws" };
+const COMMERCIAL: Partition = Partition {
+    prefix: "",
+    domain: "amazonaws.com",
+    dual_stack_domain: "api.aws",
+};
 const PARTITIONS: [Partition; 6] = [
     Partition {
         prefix: "cn-",
@@ -72,8 +85,16 @@ const PARTITIONS: [Partition; 6] = [
         domain: "amazonaws.eu",
         dual_stack_domain: "api.amazonwebservices.eu",
     },
-    Partition { prefix: "us-iso-", domain: "c2s.ic.gov", dual_stack_domain: "api.aws.ic.gov" },
-    Partition { prefix: "us-isob-", domain: "sc2s.sgov.gov", dual_stack_domain: "api.aws.scloud" },
+    Partition {
+        prefix: "us-iso-",
+        domain: "c2s.ic.gov",
+        dual_stack_domain: "api.aws.ic.gov",
+    },
+    Partition {
+        prefix: "us-isob-",
+        domain: "sc2s.sgov.gov",
+        dual_stack_domain: "api.aws.scloud",
+    },
     Partition {
         prefix: "eu-isoe-",
         domain: "cloud.adc-e.uk",
@@ -108,9 +129,21 @@ impl Api {
 
     #[cfg(test)]
     pub fn of_mock(cloud: &crate::mock::MockCloud, service: Service) -> Api {
-        let keys = super::keys::Keys { id: "id".into(), secret: "s".into(), session_token: None };
-        let signer = Signer { keys, region: "eu-west-1".into(), service };
-        Api { url: format!("{}/", cloud.url), signer, trusted: Arc::default() }
+        let keys = super::keys::Keys {
+            id: "id".into(),
+            secret: "s".into(),
+            session_token: None,
+        };
+        let signer = Signer {
+            keys,
+            region: "eu-west-1".into(),
+            service,
+        };
+        Api {
+            url: format!("{}/", cloud.url),
+            signer,
+            trusted: Arc::default(),
+        }
     }
 }
 
@@ -138,11 +171,18 @@ mod tests {
             ("us-isob-east-1", "", "ec2.us-isob-east-1.sc2s.sgov.gov"),
             ("eu-west-1", OWN, "ec2.test"),
             ("eu-west-1", &ignored, "ec2.eu-west-1.amazonaws.com"),
-            ("eu-west-1", "endpoint_url = s3.test", "ec2.eu-west-1.amazonaws.com"),
+            (
+                "eu-west-1",
+                "endpoint_url = s3.test",
+                "ec2.eu-west-1.amazonaws.com",
+            ),
         ] {
             machine.write(".aws/config", &format!("[default]\n{profile}"));
             let settings = AwsSettings::read(&machine.environment, &mut machine.log());
-            assert_eq!(Service::Ec2.endpoint(&settings, region), format!("https://{expected}/"));
+            assert_eq!(
+                Service::Ec2.endpoint(&settings, region),
+                format!("https://{expected}/")
+            );
         }
     }
 }

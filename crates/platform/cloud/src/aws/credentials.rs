@@ -20,8 +20,12 @@ use crate::settings::read_file;
 /// Ends a chain of roles whose profiles name each other.
 const ROLES_MAX: usize = 8;
 /// These logins need a person.
-const INTERACTIVE_KEYS: [&str; 4] =
-    ["sso_session", "sso_account_id", "sso_start_url", "login_session"];
+const INTERACTIVE_KEYS: [&str; 4] = [
+    "sso_session",
+    "sso_account_id",
+    "sso_start_url",
+    "login_session",
+];
 
 pub(super) async fn find(
     join: &CloudJoin,
@@ -29,13 +33,20 @@ pub(super) async fn find(
     region: &str,
     log: &mut SearchLog,
 ) -> Result<Keys, CloudError> {
-    let AwsSettings { environment, profile, .. } = settings;
+    let AwsSettings {
+        environment,
+        profile,
+        ..
+    } = settings;
     if let Some(keys) = of_entry(join) {
         return Ok(keys);
     }
     if let Some(keys) = of_environment(environment, log) {
         if profile.value("role_arn").is_some() {
-            log.ignore("role_arn in the AWS profile", "the keys in the environment come first");
+            log.ignore(
+                "role_arn in the AWS profile",
+                "the keys in the environment come first",
+            );
         }
         return Ok(keys);
     }
@@ -87,24 +98,42 @@ struct Sources<'a> {
 
 impl Sources<'_> {
     async fn of_web_identity(&self) -> Result<Option<Keys>, CloudError> {
-        let AwsSettings { environment, profile, .. } = self.settings;
-        match (environment.value("AWS_ROLE_ARN"), environment.path("AWS_WEB_IDENTITY_TOKEN_FILE")) {
+        let AwsSettings {
+            environment,
+            profile,
+            ..
+        } = self.settings;
+        match (
+            environment.value("AWS_ROLE_ARN"),
+            environment.path("AWS_WEB_IDENTITY_TOKEN_FILE"),
+        ) {
             (Some(arn), Some(path)) => {
                 let token = read_file(path)?;
-                self.role(arn, profile).assume_with_web_identity(&token).await.map(Some)
+                self.role(arn, profile)
+                    .assume_with_web_identity(&token)
+                    .await
+                    .map(Some)
             }
             (None, None) => Ok(None),
-            _ => {
-                Err(SettingsError::Incomplete("both AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE")
-                    .into())
-            }
+            _ => Err(SettingsError::Incomplete(
+                "both AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE",
+            )
+            .into()),
         }
     }
 
     async fn of_current_profile(&self, log: &mut SearchLog) -> Result<Option<Keys>, CloudError> {
-        let AwsSettings { environment, files, profile, .. } = self.settings;
+        let AwsSettings {
+            environment,
+            files,
+            profile,
+            ..
+        } = self.settings;
         let ignore = |log: &mut SearchLog, profile: &Profile, why: SettingsError| {
-            log.ignore(format!("the credentials of the AWS profile {:?}", profile.name), why);
+            log.ignore(
+                format!("the credentials of the AWS profile {:?}", profile.name),
+                why,
+            );
         };
         let mut profile = profile;
         // Only some tools read `AWS_DEFAULT_PROFILE`, so it may be meant for another program.
@@ -114,7 +143,9 @@ impl Sources<'_> {
                 Ok(None) => {}
                 result => return result,
             }
-            let Some(default) = files.section("default") else { return Ok(None) };
+            let Some(default) = files.section("default") else {
+                return Ok(None);
+            };
             profile = default;
         }
         match self.of_profile(profile, log).await {
@@ -151,7 +182,10 @@ impl Sources<'_> {
                 break Some(role.assume_with_web_identity(&token).await?);
             }
             if profile.value("mfa_serial").is_some() {
-                log.ignore("mfa_serial in the AWS profile", "an agent cannot enter a code");
+                log.ignore(
+                    "mfa_serial in the AWS profile",
+                    "an agent cannot enter a code",
+                );
             }
             if roles.len() == ROLES_MAX {
                 return Err(SettingsError::TooManyRoles(ROLES_MAX).into());
@@ -189,16 +223,27 @@ impl Sources<'_> {
             }
             Some("EcsContainer") | None => {}
             // The keys of the environment would have ended the search for credentials.
-            Some(_) => log.ignore("credential_source in the AWS profile", "it provides no keys"),
+            Some(_) => log.ignore(
+                "credential_source in the AWS profile",
+                "it provides no keys",
+            ),
         }
         Ok(None)
     }
 
     fn role<'a>(&'a self, arn: &'a str, profile: &'a Profile) -> Role<'a> {
         let session_name = self.settings.environment.value("AWS_ROLE_SESSION_NAME");
-        let session_name = session_name.or(profile.value("role_session_name")).unwrap_or("tribune");
+        let session_name = session_name
+            .or(profile.value("role_session_name"))
+            .unwrap_or("tribune");
         let external_id = profile.value("external_id").unwrap_or_default();
-        Role { arn, session_name, external_id, region: self.region, settings: self.settings }
+        Role {
+            arn,
+            session_name,
+            external_id,
+            region: self.region,
+            settings: self.settings,
+        }
     }
 }
 
@@ -212,9 +257,21 @@ async fn without_role(profile: &Profile) -> Result<Option<Keys>, SettingsError> 
     let has = |key: &&str| profile.value(key).is_some();
     if let Some(key) = INTERACTIVE_KEYS.into_iter().find(has) {
         Err(SettingsError::UnsupportedProfile { key })
-    } else if ["aws_access_key_id", "aws_secret_access_key"].iter().any(has) {
-        Err(SettingsError::Incomplete("both aws_access_key_id and aws_secret_access_key"))
-    } else if ["source_profile", "credential_source", "web_identity_token_file"].iter().any(has) {
+    } else if ["aws_access_key_id", "aws_secret_access_key"]
+        .iter()
+        .any(has)
+    {
+        Err(SettingsError::Incomplete(
+            "both aws_access_key_id and aws_secret_access_key",
+        ))
+    } else if [
+        "source_profile",
+        "credential_source",
+        "web_identity_token_file",
+    ]
+    .iter()
+    .any(has)
+    {
         Err(SettingsError::Incomplete("role_arn"))
     } else {
         Ok(None)

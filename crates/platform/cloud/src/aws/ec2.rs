@@ -45,7 +45,10 @@ fn describe_instances(join: &CloudJoin, next_token: &str) -> Call {
         ("Filter.1.Value.1", tag_value),
         ("Filter.2.Name", "instance-state-name"),
         ("Filter.2.Value.1", "running"),
-        ("MaxResults", join.value("page_size").unwrap_or(PAGE_INSTANCES)),
+        (
+            "MaxResults",
+            join.value("page_size").unwrap_or(PAGE_INSTANCES),
+        ),
         ("NextToken", next_token),
     ]);
     // `query` leaves out empty fields, but a tag may have an empty value.
@@ -54,8 +57,12 @@ fn describe_instances(join: &CloudJoin, next_token: &str) -> Call {
     }
     // As botocore encodes it: moto encodes the form again before it checks the signature.
     let body = form.replace("%20", "+");
-    Call { permission: Some("ec2:DescribeInstances"), body, ..Call::default() }
-        .with_header("content-type", FORM)
+    Call {
+        permission: Some("ec2:DescribeInstances"),
+        body,
+        ..Call::default()
+    }
+    .with_header("content-type", FORM)
 }
 
 #[derive(Clone, Copy)]
@@ -92,7 +99,13 @@ struct Instance {
 
 impl Instance {
     fn decode(item: Node<'_, '_>) -> Instance {
-        let v6_path = ["networkInterfaceSet", "item", "ipv6AddressesSet", "item", "ipv6Address"];
+        let v6_path = [
+            "networkInterfaceSet",
+            "item",
+            "ipv6AddressesSet",
+            "item",
+            "ipv6Address",
+        ];
         Instance {
             private_v4: xml::texts(item, &["privateIpAddress"]).pop(),
             public_v4: xml::texts(item, &["ipAddress"]).pop(),

@@ -27,9 +27,17 @@ pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, C
     for cluster in &clusters {
         let arns = list_tasks(api, cluster, join.value("ecs_family")).await?;
         for tasks in arns.chunks(DESCRIBED_TASKS_MAX) {
-            let request = DescribeTasks { cluster, tasks, include: &["TAGS"] };
+            let request = DescribeTasks {
+                cluster,
+                tasks,
+                include: &["TAGS"],
+            };
             let described: DescribedTasks = send(api, "ecs:DescribeTasks", &request).await?;
-            for task in described.tasks.into_iter().filter(|task| task.tags.contains(&tag)) {
+            for task in described
+                .tasks
+                .into_iter()
+                .filter(|task| task.tags.contains(&tag))
+            {
                 found.extend(task.into_addresses());
             }
         }
@@ -38,7 +46,9 @@ pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, C
 }
 
 async fn list_clusters(api: &Api) -> Result<Vec<String>, CloudError> {
-    let mut request = ListClusters { next_token: String::new() };
+    let mut request = ListClusters {
+        next_token: String::new(),
+    };
     let mut arns = Vec::new();
     for _ in 0..PAGES_MAX {
         let page: ClusterPage = send(api, "ecs:ListClusters", &request).await?;
@@ -56,8 +66,12 @@ async fn list_tasks(
     cluster: &str,
     family: Option<&str>,
 ) -> Result<Vec<String>, CloudError> {
-    let mut request =
-        ListTasks { cluster, desired_status: "RUNNING", family, next_token: String::new() };
+    let mut request = ListTasks {
+        cluster,
+        desired_status: "RUNNING",
+        family,
+        next_token: String::new(),
+    };
     let mut arns = Vec::new();
     for _ in 0..PAGES_MAX {
         let page: TaskPage = send(api, "ecs:ListTasks", &request).await?;
@@ -79,9 +93,13 @@ async fn send<T: DeserializeOwned + Default>(
     let target = permission.replace("ecs:", "AmazonEC2ContainerServiceV20141113.");
     #[expect(clippy::expect_used, reason = "the requests are structs of strings")]
     let body = serde_json::to_string(request).expect("a request is JSON");
-    let call = Call { permission: Some(permission), body, ..Call::default() }
-        .with_header("content-type", "application/x-amz-json-1.1")
-        .with_header("x-amz-target", &target);
+    let call = Call {
+        permission: Some(permission),
+        body,
+        ..Call::default()
+    }
+    .with_header("content-type", "application/x-amz-json-1.1")
+    .with_header("x-amz-target", &target);
     api.post(call)?.json().await
 }
 
@@ -140,8 +158,13 @@ struct Task {
 impl Task {
     /// Only a task in the network mode `awsvpc` has an address of its own.
     fn into_addresses(self) -> impl Iterator<Item = String> {
-        let details = self.attachments.into_iter().flat_map(|attachment| attachment.details);
-        details.filter(|detail| detail.name == "privateIPv4Address").map(|detail| detail.value)
+        let details = self
+            .attachments
+            .into_iter()
+            .flat_map(|attachment| attachment.details);
+        details
+            .filter(|detail| detail.name == "privateIPv4Address")
+            .map(|detail| detail.value)
     }
 }
 

@@ -16,7 +16,12 @@ use crate::error::{CallError, CloudError, SettingsError};
 use crate::settings::{base_url, read_file};
 
 /// Where ECS and EKS serve the credentials of a container.
-const CONTAINER_HOSTS: [&str; 4] = ["169.254.170.2", "169.254.170.23", "fd00:ec2::23", "localhost"];
+const CONTAINER_HOSTS: [&str; 4] = [
+    "169.254.170.2",
+    "169.254.170.23",
+    "fd00:ec2::23",
+    "localhost",
+];
 const REGION_ACTION: &str = "get the region from the instance, as region is not set";
 
 #[derive(Default, Deserialize)]
@@ -46,11 +51,23 @@ pub(super) async fn region(
     settings: &AwsSettings<'_>,
     time_max: Duration,
 ) -> Result<String, CloudError> {
-    let task_variables = ["ECS_CONTAINER_METADATA_URI_V4", "ECS_CONTAINER_METADATA_URI"];
+    let task_variables = [
+        "ECS_CONTAINER_METADATA_URI_V4",
+        "ECS_CONTAINER_METADATA_URI",
+    ];
     let region = if let Some(url) = settings.environment.first(&task_variables) {
         let call = Call::metadata(REGION_ACTION, format!("{url}/task"));
-        let task: TaskMetadata = Call { time_max: Some(time_max), ..call }.json().await?;
-        task.task_arn.split(':').nth(3).unwrap_or_default().to_owned()
+        let task: TaskMetadata = Call {
+            time_max: Some(time_max),
+            ..call
+        }
+        .json()
+        .await?;
+        task.task_arn
+            .split(':')
+            .nth(3)
+            .unwrap_or_default()
+            .to_owned()
     } else {
         let session = InstanceSession::open(settings, REGION_ACTION, time_max).await?;
         let call = session.call("dynamic/instance-identity/document");
@@ -58,7 +75,10 @@ pub(super) async fn region(
         document.region
     };
     if region.is_empty() {
-        return Err(CloudError::Failed { action: REGION_ACTION, why: CallError::NoRegion });
+        return Err(CloudError::Failed {
+            action: REGION_ACTION,
+            why: CallError::NoRegion,
+        });
     }
     Ok(region)
 }
@@ -88,7 +108,10 @@ async fn container_keys(settings: &AwsSettings<'_>, url: String) -> Result<Keys,
     let environment = settings.environment;
     let token = match environment.path("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
         Some(path) => read_file(path)?,
-        None => environment.value("AWS_CONTAINER_AUTHORIZATION_TOKEN").unwrap_or("").to_owned(),
+        None => environment
+            .value("AWS_CONTAINER_AUTHORIZATION_TOKEN")
+            .unwrap_or("")
+            .to_owned(),
     };
     let call = Call::metadata("get the container's credentials", url)
         .with_header("authorization", &token)
@@ -113,12 +136,19 @@ impl InstanceSession {
         time_max: Duration,
     ) -> Result<InstanceSession, CloudError> {
         if settings.is_true("ec2_metadata_disabled") {
-            return Err(CloudError::Failed { action, why: CallError::MetadataDisabled });
+            return Err(CloudError::Failed {
+                action,
+                why: CallError::MetadataDisabled,
+            });
         }
         let endpoint = instance_endpoint(settings);
         let call = Call::metadata(action, format!("{endpoint}/latest/api/token"))
             .with_header("x-aws-ec2-metadata-token-ttl-seconds", "60");
-        let call = Call { method: Method::PUT, time_max: Some(time_max), ..call };
+        let call = Call {
+            method: Method::PUT,
+            time_max: Some(time_max),
+            ..call
+        };
         let token = match call.text().await {
             Ok(token) => Ok(token),
             Err(CloudError::Failed { why, .. }) => Err(why),
@@ -128,7 +158,12 @@ impl InstanceSession {
             Err(why) if settings.is_true("ec2_metadata_v1_disabled") => {
                 Err(call.failed(CallError::NoSessionToken(why.into())))
             }
-            token => Ok(InstanceSession { action, endpoint, time_max, token }),
+            token => Ok(InstanceSession {
+                action,
+                endpoint,
+                time_max,
+                token,
+            }),
         }
     }
 
@@ -141,18 +176,29 @@ impl InstanceSession {
 
     fn call(&self, path: &str) -> Call {
         let call = Call::metadata(self.action, format!("{}/latest/{path}", self.endpoint))
-            .with_header("x-aws-ec2-metadata-token", self.token.as_deref().unwrap_or("").trim());
-        Call { time_max: Some(self.time_max), ..call }
+            .with_header(
+                "x-aws-ec2-metadata-token",
+                self.token.as_deref().unwrap_or("").trim(),
+            );
+        Call {
+            time_max: Some(self.time_max),
+            ..call
+        }
     }
 
     /// The status 401 only says that the token is missing. The cause is why it is missing.
     fn explain(self, error: CloudError) -> CloudError {
         match (error, self.token) {
-            (CloudError::Failed { action, why: CallError::Refused(refusal) }, Err(why))
-                if refusal.status == 401 =>
-            {
-                CloudError::Failed { action, why: CallError::NoSessionToken(why.into()) }
-            }
+            (
+                CloudError::Failed {
+                    action,
+                    why: CallError::Refused(refusal),
+                },
+                Err(why),
+            ) if refusal.status == 401 => CloudError::Failed {
+                action,
+                why: CallError::NoSessionToken(why.into()),
+            },
             (error, _) => error,
         }
     }
@@ -164,8 +210,16 @@ fn instance_endpoint(settings: &AwsSettings<'_>) -> String {
         || settings.is_true("imds_use_ipv6"),
         |mode| mode.eq_ignore_ascii_case("ipv6"),
     );
-    let default = if uses_ipv6 { "http://[fd00:ec2::254]" } else { "http://169.254.169.254" };
-    base_url(settings.value("ec2_metadata_service_endpoint").unwrap_or(default))
+    let default = if uses_ipv6 {
+        "http://[fd00:ec2::254]"
+    } else {
+        "http://169.254.169.254"
+    };
+    base_url(
+        settings
+            .value("ec2_metadata_service_endpoint")
+            .unwrap_or(default),
+    )
 }
 
 async fn read_keys(call: &Call) -> Result<Keys, CloudError> {
@@ -175,12 +229,15 @@ async fn read_keys(call: &Call) -> Result<Keys, CloudError> {
         secret: credentials.secret_access_key,
         session_token: credentials.token,
     };
-    keys.complete().ok_or_else(|| call.failed(CallError::NoKeys))
+    keys.complete()
+        .ok_or_else(|| call.failed(CallError::NoKeys))
 }
 
 /// Keys and tokens must not leave the machine in plain text.
 fn is_safe_for_credentials(url: &str) -> bool {
-    let Ok(url) = url.parse::<Uri>() else { return false };
+    let Ok(url) = url.parse::<Uri>() else {
+        return false;
+    };
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     url.scheme_str() == Some("https")
         || CONTAINER_HOSTS.contains(&host)
@@ -227,7 +284,10 @@ mod tests {
             assert_eq!(keys.session_token.as_deref(), Some("token"));
             let head = &requests[1].head;
             assert!(head.starts_with("GET /latest/meta-data/iam/security-credentials/join "));
-            assert_eq!(head.contains("x-aws-ec2-metadata-token: t1"), token_status == 200);
+            assert_eq!(
+                head.contains("x-aws-ec2-metadata-token: t1"),
+                token_status == 200
+            );
         }
     }
 
@@ -237,13 +297,18 @@ mod tests {
         let call = Call::metadata("test", cloud.url.clone());
         let body = r#"{"Code": "AssumeRoleUnauthorizedAccess", "Message": "No."}"#;
         let (keys, _) = tokio::join!(read_keys(&call), cloud.respond(200, body));
-        assert_eq!(keys.err().unwrap().to_string(), "cannot test: the response contains no keys");
+        assert_eq!(
+            keys.err().unwrap().to_string(),
+            "cannot test: the response contains no keys"
+        );
     }
 
     #[tokio::test]
     async fn the_arn_of_a_task_names_its_region() {
         let mut machine = Machine::start("provider=k8s").await;
-        machine.environment.set("ECS_CONTAINER_METADATA_URI_V4", &machine.cloud.url);
+        machine
+            .environment
+            .set("ECS_CONTAINER_METADATA_URI_V4", &machine.cloud.url);
         let settings = AwsSettings::read(&machine.environment, &mut machine.log());
         let body = r#"{"Cluster": "main", "TaskARN": "arn:aws:ecs:eu-west-1:1:task/main/0"}"#;
         let asking = region(&settings, METADATA_TIME_MAX);
@@ -254,8 +319,13 @@ mod tests {
     #[tokio::test]
     async fn the_profile_can_choose_the_ipv6_endpoint() {
         let mut machine = Machine::start("provider=k8s").await;
-        machine.environment.set("AWS_EC2_METADATA_SERVICE_ENDPOINT", "");
-        machine.write(".aws/config", "[default]\nec2_metadata_service_endpoint_mode = IPv6");
+        machine
+            .environment
+            .set("AWS_EC2_METADATA_SERVICE_ENDPOINT", "");
+        machine.write(
+            ".aws/config",
+            "[default]\nec2_metadata_service_endpoint_mode = IPv6",
+        );
         let settings = AwsSettings::read(&machine.environment, &mut machine.log());
         assert_eq!(instance_endpoint(&settings), "http://[fd00:ec2::254]");
     }

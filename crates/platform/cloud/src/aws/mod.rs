@@ -36,13 +36,20 @@ pub(crate) async fn discover(
     let region = Region::find(join, &settings).await?;
     log.set_location(region.to_string());
     let (keys, result) = match credentials::find(join, &settings, &region.name, log).await {
-        Ok(keys) => (Some(keys.clone()), list(join, &settings, &region, keys).await),
+        Ok(keys) => (
+            Some(keys.clone()),
+            list(join, &settings, &region, keys).await,
+        ),
         Err(error) if is_from_sts(&error) => (None, Err(error)),
         Err(error) => return Err(error),
     };
     // Unlike the other sources of a region, this variable is usually set for the agent itself.
     let has_outage = result.as_ref().is_err_and(CloudError::is_outage);
-    if has_outage && environment.value("AWS_REGION").is_some_and(looks_like_aws_region) {
+    if has_outage
+        && environment
+            .value("AWS_REGION")
+            .is_some_and(looks_like_aws_region)
+    {
         return result;
     }
     // After any other error, the agents may be elsewhere. A policy often allows only the regions in
@@ -50,7 +57,9 @@ pub(crate) async fn discover(
     if result.as_ref().is_ok_and(|found| !found.is_empty()) {
         return result;
     }
-    let Some(own_region) = region.fallback(&settings).await else { return result };
+    let Some(own_region) = region.fallback(&settings).await else {
+        return result;
+    };
     log.warn(format!(
         "the search found no agents in {region}, so it also tries {own_region}: set region in the \
          entry to search only one"
@@ -77,7 +86,8 @@ pub(crate) async fn discover(
 
 /// True for `eu-west-1`, and false for `auto`, which other stores ask for.
 fn looks_like_aws_region(name: &str) -> bool {
-    name.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u8>().is_ok())
+    name.rsplit_once('-')
+        .is_some_and(|(_, number)| number.parse::<u8>().is_ok())
 }
 
 /// Of the sources of credentials, only STS depends on the region. A 503 counts as throttling.
@@ -86,7 +96,10 @@ fn is_from_sts(error: &CloudError) -> bool {
         error,
         CloudError::Denied { .. }
             | CloudError::Throttled { .. }
-            | CloudError::Failed { action: LOGIN_ACTION, .. }
+            | CloudError::Failed {
+                action: LOGIN_ACTION,
+                ..
+            }
     )
 }
 
@@ -104,8 +117,16 @@ async fn list(
         Some(endpoint) => base_url(endpoint) + "/",
         None => service.endpoint(settings, &region.name),
     };
-    let signer = Signer { keys, region: region.name.clone(), service };
-    let api = Api { url, signer, trusted: settings.trusted.clone() };
+    let signer = Signer {
+        keys,
+        region: region.name.clone(),
+        service,
+    };
+    let api = Api {
+        url,
+        signer,
+        trusted: settings.trusted.clone(),
+    };
     if service == Service::Ecs {
         ecs::discover(&api, join).await
     } else {

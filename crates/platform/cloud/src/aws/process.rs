@@ -29,13 +29,18 @@ struct Output {
 /// No error quotes the command or its output, because both may contain secrets.
 pub(super) async fn keys(profile: &str, command: &str) -> Result<Keys, SettingsError> {
     let result = run(SHELL, command, PROCESS_TIME_MAX).await;
-    result.map_err(|why| SettingsError::CredentialProcess { profile: profile.to_owned(), why })
+    result.map_err(|why| SettingsError::CredentialProcess {
+        profile: profile.to_owned(),
+        why,
+    })
 }
 
 async fn run(shell: &str, command: &str, time_max: Duration) -> io::Result<Keys> {
     let mut program = Command::new(shell);
     // Otherwise its messages would be mixed with the keys.
-    program.arg("-c").arg(format!("exec 2>/dev/null\n{command}"));
+    program
+        .arg("-c")
+        .arg(format!("exec 2>/dev/null\n{command}"));
     let mut bytes = Vec::new();
     let take = |part: &[u8]| {
         if bytes.len() < OUTPUT_BYTES_MAX {
@@ -45,7 +50,9 @@ async fn run(shell: &str, command: &str, time_max: Duration) -> io::Result<Keys>
     match tribune_subprocess::run(program, &[], time_max, take).await {
         Ok(Some(status)) if status.success() => decode_keys(&bytes),
         Ok(Some(status)) => Err(io::Error::other(status.to_string())),
-        Ok(None) => Err(io::Error::other(format!("it did not finish within {time_max:?}"))),
+        Ok(None) => Err(io::Error::other(format!(
+            "it did not finish within {time_max:?}"
+        ))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::other(format!(
             "it needs {shell}, which is missing, as in the container image: use keys or a role"
         ))),
@@ -61,7 +68,8 @@ fn decode_keys(bytes: &[u8]) -> io::Result<Keys> {
         secret: output.secret_access_key,
         session_token: output.session_token,
     };
-    keys.complete().ok_or_else(|| io::Error::other("its output is not JSON with keys"))
+    keys.complete()
+        .ok_or_else(|| io::Error::other("its output is not JSON with keys"))
 }
 
 #[cfg(test)]
@@ -80,15 +88,30 @@ mod tests {
 
     #[tokio::test]
     async fn a_missing_shell_is_named() {
-        let error = run("/absent/sh", "true", PROCESS_TIME_MAX).await.err().unwrap();
-        assert!(error.to_string().starts_with("it needs /absent/sh, which is missing"), "{error}");
+        let error = run("/absent/sh", "true", PROCESS_TIME_MAX)
+            .await
+            .err()
+            .unwrap();
+        assert!(
+            error
+                .to_string()
+                .starts_with("it needs /absent/sh, which is missing"),
+            "{error}"
+        );
     }
 
     #[tokio::test]
     async fn the_time_limit_ends_every_process_of_the_command() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pipe");
-        assert!(Command::new("mkfifo").arg(&path).status().await.unwrap().success());
+        assert!(
+            Command::new("mkfifo")
+                .arg(&path)
+                .status()
+                .await
+                .unwrap()
+                .success()
+        );
         let mut pipe = pipe::OpenOptions::new().open_receiver(&path).unwrap();
         let command = format!("(echo; sleep 100) >'{}' | cat", path.display());
         let passing_the_limit = async {
@@ -98,8 +121,14 @@ mod tests {
             tokio::time::resume();
         };
         let (result, ()) = tokio::join!(run(SHELL, &command, PROCESS_TIME_MAX), passing_the_limit);
-        assert_eq!(result.err().unwrap().to_string(), "it did not finish within 60s");
+        assert_eq!(
+            result.err().unwrap().to_string(),
+            "it did not finish within 60s"
+        );
         // The pipe ends when no process has it open.
-        timeout(Duration::from_secs(30), pipe.read_to_end(&mut Vec::new())).await.unwrap().unwrap();
+        timeout(Duration::from_secs(30), pipe.read_to_end(&mut Vec::new()))
+            .await
+            .unwrap()
+            .unwrap();
     }
 }

@@ -26,7 +26,9 @@ impl SharedFiles {
             ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials"),
         ] {
             let in_home = || environment.in_home(default).filter(|path| path.exists());
-            let Some(path) = environment.path(variable).or_else(in_home) else { continue };
+            let Some(path) = environment.path(variable).or_else(in_home) else {
+                continue;
+            };
             match read_file(path) {
                 Ok(text) => files.add(&text),
                 Err(why) if environment.value(variable).is_some() => log.ignore(variable, why),
@@ -43,7 +45,9 @@ impl SharedFiles {
     /// The profile that the environment chooses, or else the default one.
     pub fn current(&self, environment: &Environment, log: &mut SearchLog) -> Profile {
         for variable in ["AWS_PROFILE", "AWS_DEFAULT_PROFILE"] {
-            let Some(name) = environment.value(variable) else { continue };
+            let Some(name) = environment.value(variable) else {
+                continue;
+            };
             if let Some(profile) = self.section(name) {
                 return profile.clone();
             }
@@ -69,23 +73,35 @@ impl SharedFiles {
                 continue;
             }
             if let Some(name) = section_title(line) {
-                let empty = Profile { name: name.clone(), values: BTreeMap::new() };
+                let empty = Profile {
+                    name: name.clone(),
+                    values: BTreeMap::new(),
+                };
                 profile = self.sections.entry(name).or_insert(empty);
                 group = None;
                 continue;
             }
-            let Some((key, value)) = line.split_once(['=', ':']) else { continue };
+            let Some((key, value)) = line.split_once(['=', ':']) else {
+                continue;
+            };
             let (mut key, value) = (key.trim().to_lowercase(), value.trim());
             let indent = whole_line.len() - whole_line.trim_start().len();
             match &group {
                 Some(group) if indent > group.indent => key = format!("{}.{key}", group.key),
                 _ if value.is_empty() || value.starts_with(COMMENT_MARKS) => {
-                    group = Some(Group { key: key.clone(), indent });
+                    group = Some(Group {
+                        key: key.clone(),
+                        indent,
+                    });
                 }
                 _ => group = None,
             }
             // A command has quotes and comments of its own.
-            let value = if key == "credential_process" { value } else { plain_value(value) };
+            let value = if key == "credential_process" {
+                value
+            } else {
+                plain_value(value)
+            };
             if !value.is_empty() {
                 profile.values.insert(key, value.to_owned());
             }
@@ -126,7 +142,10 @@ struct Group {
 /// `[NAME]` and `[profile NAME]` have the same title.
 fn section_title(line: &str) -> Option<String> {
     let (title, _) = line.strip_prefix('[')?.split_once(']')?;
-    let words: Vec<&str> = title.split_whitespace().map(|word| word.trim_matches(QUOTES)).collect();
+    let words: Vec<&str> = title
+        .split_whitespace()
+        .map(|word| word.trim_matches(QUOTES))
+        .collect();
     Some(match words.as_slice() {
         ["profile", name @ ..] if !name.is_empty() => name.join(" "),
         _ => words.join(" "),
@@ -135,9 +154,14 @@ fn section_title(line: &str) -> Option<String> {
 
 /// Without quotes, and without a comment after it.
 fn plain_value(text: &str) -> &str {
-    let mut marks = text.match_indices(COMMENT_MARKS).filter_map(|(start, _)| text.get(..start));
+    let mut marks = text
+        .match_indices(COMMENT_MARKS)
+        .filter_map(|(start, _)| text.get(..start));
     let before_comment = marks.find(|before| before.ends_with(char::is_whitespace));
-    before_comment.unwrap_or(text).trim_end().trim_matches(QUOTES)
+    before_comment
+        .unwrap_or(text)
+        .trim_end()
+        .trim_matches(QUOTES)
 }
 
 const COMMENT_MARKS: [char; 2] = ['#', ';'];
@@ -190,8 +214,16 @@ credential_process = \"/bin/get keys\" ; true
             ];
             let mut values = profile.values.clone();
             values.remove("s3");
-            assert_eq!(values, expected.map(|(key, value)| (key.into(), value.into())).into());
-            let command = files.section("default").unwrap().value("credential_process");
+            assert_eq!(
+                values,
+                expected
+                    .map(|(key, value)| (key.into(), value.into()))
+                    .into()
+            );
+            let command = files
+                .section("default")
+                .unwrap()
+                .value("credential_process");
             assert_eq!(command, Some("\"/bin/get keys\" ; true"));
         }
     }

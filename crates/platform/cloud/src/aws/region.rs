@@ -28,7 +28,10 @@ enum RegionSource {
 impl Region {
     pub async fn find(join: &CloudJoin, settings: &AwsSettings<'_>) -> Result<Region, CloudError> {
         if let Some(name) = join.value("region") {
-            return Ok(Region { name: name.to_owned(), source: RegionSource::Entry });
+            return Ok(Region {
+                name: name.to_owned(),
+                source: RegionSource::Entry,
+            });
         }
         let default = settings.environment.value("AWS_DEFAULT_REGION");
         let (name, setting) = match (settings.value("region"), default) {
@@ -38,17 +41,28 @@ impl Region {
             (Some(name), _) => (name, settings.name("region")),
             (None, _) => {
                 let name = metadata::region(settings, METADATA_TIME_MAX).await?;
-                return Ok(Region { name, source: RegionSource::Machine });
+                return Ok(Region {
+                    name,
+                    source: RegionSource::Machine,
+                });
             }
         };
-        Ok(Region { name: name.to_owned(), source: RegionSource::Setting(setting) })
+        Ok(Region {
+            name: name.to_owned(),
+            source: RegionSource::Setting(setting),
+        })
     }
 
     /// The region of this machine, if a setting has chosen another one. Consul searches only there.
     pub async fn fallback(&self, settings: &AwsSettings<'_>) -> Option<Region> {
-        let RegionSource::Setting(_) = self.source else { return None };
+        let RegionSource::Setting(_) = self.source else {
+            return None;
+        };
         let name = metadata::region(settings, PROBE_TIME_MAX).await.ok()?;
-        (name != self.name).then_some(Region { name, source: RegionSource::Machine })
+        (name != self.name).then_some(Region {
+            name,
+            source: RegionSource::Machine,
+        })
     }
 }
 

@@ -14,8 +14,12 @@ const UNSUPPORTED: [Unsupported; 1] = [Unsupported {
     variables: &["AWS_CREDENTIAL_FILE", "BOTO_CONFIG"],
     advice: "put the keys into ~/.aws/credentials",
 }];
-const RETRY_KEYS: [&str; 4] =
-    ["max_attempts", "retry_mode", "metadata_service_timeout", "metadata_service_num_attempts"];
+const RETRY_KEYS: [&str; 4] = [
+    "max_attempts",
+    "retry_mode",
+    "metadata_service_timeout",
+    "metadata_service_num_attempts",
+];
 
 pub(super) struct AwsSettings<'a> {
     pub environment: &'a Environment,
@@ -30,9 +34,17 @@ impl<'a> AwsSettings<'a> {
     pub fn read(environment: &'a Environment, log: &mut SearchLog) -> AwsSettings<'a> {
         let files = SharedFiles::read(environment, log);
         let profile = files.current(environment, log);
-        let mut settings = AwsSettings { environment, files, profile, trusted: Arc::default() };
+        let mut settings = AwsSettings {
+            environment,
+            files,
+            profile,
+            trusted: Arc::default(),
+        };
         if let Some(path) = settings.value("ca_bundle") {
-            let files = TlsFiles { ca_file: Some(environment.expand(path)), ..TlsFiles::default() };
+            let files = TlsFiles {
+                ca_file: Some(environment.expand(path)),
+                ..TlsFiles::default()
+            };
             match Credentials::load(&files) {
                 Ok(trusted) => settings.trusted = Arc::new(trusted),
                 Err(why) => log.ignore(settings.name("ca_bundle"), why),
@@ -40,7 +52,10 @@ impl<'a> AwsSettings<'a> {
         }
         log.ignore_variables(environment, &UNSUPPORTED);
         if settings.value("sts_regional_endpoints") == Some("legacy") {
-            log.ignore(settings.name("sts_regional_endpoints"), "it uses the STS of its region");
+            log.ignore(
+                settings.name("sts_regional_endpoints"),
+                "it uses the STS of its region",
+            );
         }
         for key in RETRY_KEYS {
             if settings.value(key).is_some() {
@@ -49,18 +64,24 @@ impl<'a> AwsSettings<'a> {
         }
         // This key is usually meant for a store like S3, which cannot list instances.
         if settings.profile.value("endpoint_url").is_some() {
-            log.ignore("endpoint_url in the AWS profile", "set endpoint in the entry");
+            log.ignore(
+                "endpoint_url in the AWS profile",
+                "set endpoint in the entry",
+            );
         }
         settings
     }
 
     /// `key` is the name in a profile, which is the variable's name without `AWS_`.
     pub fn value(&self, key: &str) -> Option<&str> {
-        self.environment.value(&variable_name(key)).or_else(|| self.profile.value(key))
+        self.environment
+            .value(&variable_name(key))
+            .or_else(|| self.profile.value(key))
     }
 
     pub fn is_true(&self, key: &str) -> bool {
-        self.value(key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        self.value(key)
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Where the value of a setting comes from, for messages.
@@ -78,10 +99,14 @@ impl<'a> AwsSettings<'a> {
             return None;
         }
         let own_variable = variable_name(&format!("endpoint_url_{service}"));
-        self.environment.first(&[&own_variable, "AWS_ENDPOINT_URL"]).or_else(|| {
-            let title = format!("services {}", self.profile.value("services")?);
-            self.files.section(&title)?.value(&format!("{service}.endpoint_url"))
-        })
+        self.environment
+            .first(&[&own_variable, "AWS_ENDPOINT_URL"])
+            .or_else(|| {
+                let title = format!("services {}", self.profile.value("services")?);
+                self.files
+                    .section(&title)?
+                    .value(&format!("{service}.endpoint_url"))
+            })
     }
 }
 

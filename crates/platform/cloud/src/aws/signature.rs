@@ -23,7 +23,10 @@ pub(super) struct Signer {
 impl Signer {
     /// Adds the headers that prove the keys. The signature covers the body and all headers.
     pub fn sign(&self, call: Call, now: Timestamp) -> Result<Call, CloudError> {
-        let url: Uri = call.url.parse().map_err(|_| call.failed(CallError::InvalidEndpoint))?;
+        let url: Uri = call
+            .url
+            .parse()
+            .map_err(|_| call.failed(CallError::InvalidEndpoint))?;
         let host = url.authority().map_or("", |authority| authority.as_str());
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
         let session_token = self.keys.session_token.as_deref().unwrap_or_default();
@@ -34,7 +37,11 @@ impl Signer {
         call.headers.order();
 
         let date = now.strftime("%Y%m%d").to_string();
-        let scope = format!("{date}/{}/{}/aws4_request", self.region, self.service.name());
+        let scope = format!(
+            "{date}/{}/{}/aws4_request",
+            self.region,
+            self.service.name()
+        );
         let request_hash = sha256_hex(&canonical_request(&call, url.path()));
         let string_to_sign = format!("{ALGORITHM}\n{time}\n{scope}\n{request_hash}");
         let signature = hex(&hmac_sha256(&self.signing_key(&date), &string_to_sign));
@@ -61,14 +68,29 @@ impl Signer {
 /// The headers of the call must be sorted.
 fn canonical_request(call: &Call, path: &str) -> String {
     let query = "";
-    let headers: String =
-        call.headers.iter().map(|header| format!("{}:{}\n", header.name, header.value)).collect();
+    let headers: String = call
+        .headers
+        .iter()
+        .map(|header| format!("{}:{}\n", header.name, header.value))
+        .collect();
     let body_hash = sha256_hex(&call.body);
-    [call.method.as_str(), path, query, &headers, &header_names(call), &body_hash].join("\n")
+    [
+        call.method.as_str(),
+        path,
+        query,
+        &headers,
+        &header_names(call),
+        &body_hash,
+    ]
+    .join("\n")
 }
 
 fn header_names(call: &Call) -> String {
-    let names: Vec<&str> = call.headers.iter().map(|header| header.name.as_str()).collect();
+    let names: Vec<&str> = call
+        .headers
+        .iter()
+        .map(|header| header.name.as_str())
+        .collect();
     names.join(";")
 }
 
@@ -94,15 +116,37 @@ mod tests {
 
     fn sign(call: Call, session_token: Option<&str>) -> Call {
         let session_token = session_token.map(str::to_owned);
-        let keys = Keys { id: "AKIATEST".into(), secret: "made/up+secret".into(), session_token };
-        let signer = Signer { keys, region: "eu-west-1".into(), service: Service::Ecs };
+        let keys = Keys {
+            id: "AKIATEST".into(),
+            secret: "made/up+secret".into(),
+            session_token,
+        };
+        let signer = Signer {
+            keys,
+            region: "eu-west-1".into(),
+            service: Service::Ecs,
+        };
         let now = "2030-01-02T03:04:05.9Z".parse().unwrap();
-        signer.sign(Call { method: Method::POST, ..call }, now).unwrap()
+        signer
+            .sign(
+                Call {
+                    method: Method::POST,
+                    ..call
+                },
+                now,
+            )
+            .unwrap()
     }
 
     #[test]
     fn permanent_keys_sign_the_host_and_the_date() {
-        let call = sign(Call { url: "https://ecs.test/".into(), ..Call::default() }, None);
+        let call = sign(
+            Call {
+                url: "https://ecs.test/".into(),
+                ..Call::default()
+            },
+            None,
+        );
         assert_eq!(
             call.headers.last().unwrap().value,
             "AWS4-HMAC-SHA256 Credential=AKIATEST/20300102/eu-west-1/ecs/aws4_request, \
@@ -114,9 +158,13 @@ mod tests {
     #[test]
     fn the_port_path_headers_body_and_session_token_are_signed() {
         let url = "http://ecs.test:8080/api/".into();
-        let call = Call { url, body: r#"{"é":1}"#.into(), ..Call::default() }
-            .with_header("x-amz-target", "List")
-            .with_header("content-type", "text/plain");
+        let call = Call {
+            url,
+            body: r#"{"é":1}"#.into(),
+            ..Call::default()
+        }
+        .with_header("x-amz-target", "List")
+        .with_header("content-type", "text/plain");
         let call = sign(call, Some("session"));
         assert_eq!(
             call.headers.last().unwrap().value,

@@ -22,15 +22,26 @@ pub(super) struct Role<'a> {
 impl Role<'_> {
     /// Needs no keys: the token, such as that of a pod's service account, is the proof.
     pub async fn assume_with_web_identity(&self, token: &str) -> Result<Keys, CloudError> {
-        let fields = [("Action", "AssumeRoleWithWebIdentity"), ("WebIdentityToken", token)];
-        let call = self.call("sts:AssumeRoleWithWebIdentity", &fields).with_secret(token);
+        let fields = [
+            ("Action", "AssumeRoleWithWebIdentity"),
+            ("WebIdentityToken", token),
+        ];
+        let call = self
+            .call("sts:AssumeRoleWithWebIdentity", &fields)
+            .with_secret(token);
         send(&call).await
     }
 
     pub async fn assume(&self, keys: Keys) -> Result<Keys, CloudError> {
         let fields = [("Action", "AssumeRole"), ("ExternalId", self.external_id)];
-        let call = self.call("sts:AssumeRole", &fields).with_secret(self.external_id);
-        let signer = Signer { keys, region: self.region.to_owned(), service: Service::Sts };
+        let call = self
+            .call("sts:AssumeRole", &fields)
+            .with_secret(self.external_id);
+        let signer = Signer {
+            keys,
+            region: self.region.to_owned(),
+            service: Service::Sts,
+        };
         send(&signer.sign(call, jiff::Timestamp::now())?).await
     }
 
@@ -42,7 +53,11 @@ impl Role<'_> {
         ];
         let fields = [own_fields, &common_fields].concat();
         let call = Call::login(Service::Sts.endpoint(self.settings, self.region), &fields);
-        Call { permission: Some(permission), trusted: self.settings.trusted.clone(), ..call }
+        Call {
+            permission: Some(permission),
+            trusted: self.settings.trusted.clone(),
+            ..call
+        }
     }
 }
 

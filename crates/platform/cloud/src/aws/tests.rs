@@ -45,7 +45,9 @@ async fn the_region_of_the_instance_follows_one_without_servers() {
         attempt.assert_found("us-east-1 (from AWS_DEFAULT_REGION), so it also tries");
         attempt.assert_sent(3, "/eu-central-1/ec2/");
     }
-    let attempt = machine.search(&[NOTHING, "token", IN_FRANKFURT, NOTHING]).await;
+    let attempt = machine
+        .search(&[NOTHING, "token", IN_FRANKFURT, NOTHING])
+        .await;
     let start = "in the region us-east-1 (from AWS_DEFAULT_REGION) and this machine's region \
         eu-central-1: no running machine";
     assert!(attempt.result.starts_with(start), "{}", attempt.result);
@@ -63,7 +65,11 @@ async fn errors_name_the_region_and_where_it_comes_from() {
     let mut machine = Machine::start(IN_IRELAND).await;
     machine.export(VARIABLES);
     let attempt = machine.search(&["403"]).await;
-    assert!(attempt.result.starts_with("in the region eu-west-1: the credentials are invalid"));
+    assert!(
+        attempt
+            .result
+            .starts_with("in the region eu-west-1: the credentials are invalid")
+    );
 }
 
 #[tokio::test]
@@ -76,7 +82,10 @@ async fn a_missing_token_points_at_the_hop_limit() {
         let mut machine = Machine::start(entry).await;
         machine.export(variables);
         let error = machine.search(responses).await.result;
-        assert!(error.contains("IMDSv2") && error.contains("hop limit"), "{error}");
+        assert!(
+            error.contains("IMDSv2") && error.contains("hop limit"),
+            "{error}"
+        );
     }
 }
 
@@ -84,11 +93,20 @@ async fn a_missing_token_points_at_the_hop_limit() {
 async fn the_error_of_the_first_search_keeps_its_region() {
     let mut machine = Machine::start(ANYWHERE).await;
     machine.export("AWS_DEFAULT_PROFILE=a");
-    let profiles = format!("[profile a]\nregion = a\n{0}\n[default]\nregion = b\n{0}", keys("ID"));
+    let profiles = format!(
+        "[profile a]\nregion = a\n{0}\n[default]\nregion = b\n{0}",
+        keys("ID")
+    );
     machine.write(".aws/config", &profiles);
-    let attempt = machine.search(&[NOTHING, "404", "404", NOTHING, "404", "404"]).await;
+    let attempt = machine
+        .search(&[NOTHING, "404", "404", NOTHING, "404", "404"])
+        .await;
     attempt.assert_sent(3, "/b/ec2/");
-    assert!(attempt.result.starts_with("in the region a "), "{}", attempt.result);
+    assert!(
+        attempt.result.starts_with("in the region a "),
+        "{}",
+        attempt.result
+    );
 }
 
 #[tokio::test]
@@ -96,21 +114,41 @@ async fn an_empty_tag_value_is_sent() {
     let mut machine = Machine::start(r#"provider=aws region=a tag_key=server tag_value="""#).await;
     machine.export(VARIABLES);
     let attempt = machine.search(&[FOUND]).await;
-    assert!(attempt.requests[0].body.split('&').any(|field| field == "Filter.1.Value.1="));
+    assert!(
+        attempt.requests[0]
+            .body
+            .split('&')
+            .any(|field| field == "Filter.1.Value.1=")
+    );
 }
 
 #[tokio::test]
 async fn variables_choose_the_keys() {
     let process = format!("credential_process = echo '{MACHINE_KEYS}'");
-    let profiles =
-        format!("[default]\n{}[a]\n{}[c]\nx = y\n[b]\n{process}", keys("DEFAULT"), keys("A"));
+    let profiles = format!(
+        "[default]\n{}[a]\n{}[c]\nx = y\n[b]\n{process}",
+        keys("DEFAULT"),
+        keys("A")
+    );
     for (variables, id, warning) in [
         ("AWS_DEFAULT_PROFILE=a", "A", ""),
         ("AWS_DEFAULT_PROFILE=a AWS_PROFILE=b", "MACHINE", ""),
-        ("AWS_DEFAULT_PROFILE=absent", "DEFAULT", "AWS_DEFAULT_PROFILE: there is no AWS profile"),
+        (
+            "AWS_DEFAULT_PROFILE=absent",
+            "DEFAULT",
+            "AWS_DEFAULT_PROFILE: there is no AWS profile",
+        ),
         ("AWS_ACCESS_KEY=OLD AWS_SECRET_KEY=hush", "OLD", ""),
-        ("AWS_SECRET_ACCESS_KEY=hush", "DEFAULT", "it needs both AWS_ACCESS_KEY_ID and"),
-        ("AWS_ROLE_ARN=arn", "DEFAULT", "it needs both AWS_ROLE_ARN and"),
+        (
+            "AWS_SECRET_ACCESS_KEY=hush",
+            "DEFAULT",
+            "it needs both AWS_ACCESS_KEY_ID and",
+        ),
+        (
+            "AWS_ROLE_ARN=arn",
+            "DEFAULT",
+            "it needs both AWS_ROLE_ARN and",
+        ),
         ("AWS_DEFAULT_PROFILE=c", "DEFAULT", ""),
     ] {
         let mut machine = Machine::start(IN_IRELAND).await;
@@ -125,19 +163,55 @@ async fn variables_choose_the_keys() {
 #[tokio::test]
 async fn a_setting_without_effect_is_named_and_does_not_fail_the_search() {
     for (variables, profile, warning) in [
-        ("AWS_PROFILE=absent", "", "AWS_PROFILE: there is no AWS profile named \"absent\""),
-        ("AWS_PROFILE=default", "sso_session = a\ncredential_process = exit 1", ""),
+        (
+            "AWS_PROFILE=absent",
+            "",
+            "AWS_PROFILE: there is no AWS profile named \"absent\"",
+        ),
+        (
+            "AWS_PROFILE=default",
+            "sso_session = a\ncredential_process = exit 1",
+            "",
+        ),
         ("AWS_CONFIG_FILE=~/.aws", "", "AWS_CONFIG_FILE: cannot read"),
         ("AWS_CA_BUNDLE=~/absent", "", "ignores AWS_CA_BUNDLE"),
-        ("AWS_CREDENTIAL_FILE=hush", "", "ignores AWS_CREDENTIAL_FILE"),
-        ("", "ca_bundle = ~/absent", "ignores ca_bundle in the AWS profile \"default\""),
-        ("", "sts_regional_endpoints = legacy", "ignores sts_regional_endpoints"),
+        (
+            "AWS_CREDENTIAL_FILE=hush",
+            "",
+            "ignores AWS_CREDENTIAL_FILE",
+        ),
+        (
+            "",
+            "ca_bundle = ~/absent",
+            "ignores ca_bundle in the AWS profile \"default\"",
+        ),
+        (
+            "",
+            "sts_regional_endpoints = legacy",
+            "ignores sts_regional_endpoints",
+        ),
         ("AWS_MAX_ATTEMPTS=1", "", "ignores AWS_MAX_ATTEMPTS"),
-        ("AWS_METADATA_SERVICE_TIMEOUT=1", "", "ignores AWS_METADATA_SERVICE_TIMEOUT"),
-        ("", "retry_mode = adaptive", "ignores retry_mode in the AWS profile"),
-        ("", "metadata_service_num_attempts = 5", "ignores metadata_service_num_attempts"),
+        (
+            "AWS_METADATA_SERVICE_TIMEOUT=1",
+            "",
+            "ignores AWS_METADATA_SERVICE_TIMEOUT",
+        ),
+        (
+            "",
+            "retry_mode = adaptive",
+            "ignores retry_mode in the AWS profile",
+        ),
+        (
+            "",
+            "metadata_service_num_attempts = 5",
+            "ignores metadata_service_num_attempts",
+        ),
         ("", "endpoint_url = http://s3.test", "ignores endpoint_url"),
-        ("", "role_arn = arn\ncredential_source = Environment", "ignores role_arn"),
+        (
+            "",
+            "role_arn = arn\ncredential_source = Environment",
+            "ignores role_arn",
+        ),
     ] {
         let mut machine = Machine::start(IN_IRELAND).await;
         machine.write(".aws/config", &format!("[default]\n{profile}"));
@@ -151,14 +225,22 @@ async fn the_role_of_the_instance_follows_an_unusable_profile() {
     for (profile, warning) in [
         ("sso_session = company", "sso_session is not supported"),
         ("login_session = arn", "login_session is not supported"),
-        ("aws_secret_access_key = hush", "it needs both aws_access_key_id and"),
+        (
+            "aws_secret_access_key = hush",
+            "it needs both aws_access_key_id and",
+        ),
         ("web_identity_token_file = token", "it needs role_arn"),
-        ("role_arn = arn\nsource_profile = absent", "no AWS profile named \"absent\""),
+        (
+            "role_arn = arn\nsource_profile = absent",
+            "no AWS profile named \"absent\"",
+        ),
         ("role_arn = arn\nsource_profile = default", "in a circle"),
     ] {
         let machine = Machine::start(IN_IRELAND).await;
         machine.write(".aws/config", &format!("[default]\n{profile}"));
-        let attempt = machine.search(&["token", "role", MACHINE_KEYS, FOUND]).await;
+        let attempt = machine
+            .search(&["token", "role", MACHINE_KEYS, FOUND])
+            .await;
         attempt.assert_found(warning);
         attempt.assert_sent(3, "Credential=MACHINE/");
     }
@@ -173,7 +255,9 @@ async fn a_chain_of_roles_is_assumed_from_its_source() {
         keys("SOURCE")
     );
     machine.write(".aws/config", &profiles);
-    let attempt = machine.search(&[&assumed("INNER"), &assumed("OUTER"), FOUND]).await;
+    let attempt = machine
+        .search(&[&assumed("INNER"), &assumed("OUTER"), FOUND])
+        .await;
     attempt.assert_found("ignores mfa_serial");
     attempt.assert_sent(0, "Credential=SOURCE/");
     attempt.assert_sent(0, "RoleArn=inner");
@@ -182,16 +266,24 @@ async fn a_chain_of_roles_is_assumed_from_its_source() {
     attempt.assert_sent(2, "Credential=OUTER/");
 
     let error = machine.search(&["403"]).await.result;
-    assert!(error.contains("lack the permission sts:AssumeRole"), "{error}");
+    assert!(
+        error.contains("lack the permission sts:AssumeRole"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
 async fn credential_source_prefers_the_instance_to_the_container() {
     let mut machine = Machine::start(IN_IRELAND).await;
-    machine.export(&format!("AWS_CONTAINER_CREDENTIALS_FULL_URI={}/task", machine.cloud.url));
+    machine.export(&format!(
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI={}/task",
+        machine.cloud.url
+    ));
     let profile = "[default]\nrole_arn = arn\ncredential_source = Ec2InstanceMetadata";
     machine.write(".aws/config", profile);
-    let attempt = machine.search(&["token", "role", MACHINE_KEYS, &assumed("ROLE"), FOUND]).await;
+    let attempt = machine
+        .search(&["token", "role", MACHINE_KEYS, &assumed("ROLE"), FOUND])
+        .await;
     attempt.assert_found("");
     attempt.assert_sent(0, "PUT /latest/api/token ");
     attempt.assert_sent(4, "Credential=ROLE/");
@@ -203,8 +295,14 @@ async fn a_failed_credential_process_fails_the_search() {
         [a]\ncredential_process = echo hush\n[b]\nrole_arn = arn\nsource_profile = a";
     for (variables, expected) in [
         ("", "\"default\" failed: exit status: 3"),
-        ("AWS_PROFILE=a", "\"a\" failed: its output is not JSON with keys"),
-        ("AWS_PROFILE=b", "\"a\" failed: its output is not JSON with keys"),
+        (
+            "AWS_PROFILE=a",
+            "\"a\" failed: its output is not JSON with keys",
+        ),
+        (
+            "AWS_PROFILE=b",
+            "\"a\" failed: its output is not JSON with keys",
+        ),
     ] {
         let mut machine = Machine::start(IN_IRELAND).await;
         machine.write(".aws/config", profiles);
@@ -220,9 +318,18 @@ async fn an_unusable_profile_in_aws_default_profile_is_skipped() {
     let mut machine = Machine::start(IN_IRELAND).await;
     machine.export("AWS_DEFAULT_PROFILE=a");
     machine.write(".aws/config", "[profile a]\ncredential_process = exit 3");
-    machine.search(&["token", "role", MACHINE_KEYS, FOUND]).await.assert_found("exit status: 3");
-    machine.write(".aws/credentials", &format!("[default]\n{}", keys("DEFAULT")));
-    machine.search(&[FOUND]).await.assert_sent(0, "Credential=DEFAULT/");
+    machine
+        .search(&["token", "role", MACHINE_KEYS, FOUND])
+        .await
+        .assert_found("exit status: 3");
+    machine.write(
+        ".aws/credentials",
+        &format!("[default]\n{}", keys("DEFAULT")),
+    );
+    machine
+        .search(&[FOUND])
+        .await
+        .assert_sent(0, "Credential=DEFAULT/");
 }
 
 #[tokio::test]
@@ -230,7 +337,9 @@ async fn a_role_is_assumed_in_the_region_of_the_instance_if_the_other_fails() {
     let machine = Machine::start(ANYWHERE).await;
     let role = "[default]\nregion = auto\nrole_arn = arn\nsource_profile = default";
     machine.write(".aws/config", &format!("{role}\n{}", keys("SOURCE")));
-    let attempt = machine.search(&["502", "token", IN_FRANKFURT, &assumed("ROLE"), FOUND]).await;
+    let attempt = machine
+        .search(&["502", "token", IN_FRANKFURT, &assumed("ROLE"), FOUND])
+        .await;
     attempt.assert_found("so it also tries");
     attempt.assert_sent(3, "/eu-central-1/sts/");
     attempt.assert_sent(4, "/eu-central-1/ec2/");
@@ -257,7 +366,10 @@ async fn a_region_of_another_store_is_not_waited_for() {
 #[tokio::test]
 async fn a_profile_waits_for_its_token_file() {
     let machine = Machine::start(IN_IRELAND).await;
-    machine.write(".aws/config", "[default]\nrole_arn = arn\nweb_identity_token_file = ~/absent");
+    machine.write(
+        ".aws/config",
+        "[default]\nrole_arn = arn\nweb_identity_token_file = ~/absent",
+    );
     let attempt = machine.search(&[]).await;
     assert!(attempt.result.contains("cannot read"), "{}", attempt.result);
 }
@@ -267,7 +379,9 @@ async fn credentials_that_may_be_for_another_program_give_way_if_they_find_nothi
     let mut machine = Machine::start(IN_IRELAND).await;
     machine.export("AWS_ACCESS_KEY=OTHER AWS_SECRET_KEY=hush");
     for first in ["403", NOTHING] {
-        let attempt = machine.search(&[first, "token", "role", MACHINE_KEYS, FOUND]).await;
+        let attempt = machine
+            .search(&[first, "token", "role", MACHINE_KEYS, FOUND])
+            .await;
         attempt.assert_found("without AWS_ACCESS_KEY, AWS_SECRET_KEY");
         attempt.assert_sent(4, "Credential=MACHINE/");
     }

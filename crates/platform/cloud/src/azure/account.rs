@@ -36,11 +36,18 @@ const UNSUPPORTED: [Unsupported; 4] = [
                  identity",
     },
     Unsupported {
-        variables: &["AZURE_CLIENT_CERTIFICATE_PASSWORD", "ARM_CLIENT_CERTIFICATE_PASSWORD"],
+        variables: &[
+            "AZURE_CLIENT_CERTIFICATE_PASSWORD",
+            "ARM_CLIENT_CERTIFICATE_PASSWORD",
+        ],
         advice: "use a PEM file with an unencrypted key",
     },
     Unsupported {
-        variables: &["IMDS_ENDPOINT", "IDENTITY_SERVER_THUMBPRINT", "ARM_MSI_ENDPOINT"],
+        variables: &[
+            "IMDS_ENDPOINT",
+            "IDENTITY_SERVER_THUMBPRINT",
+            "ARM_MSI_ENDPOINT",
+        ],
         advice: "only the managed identities of VMs, App Service and Container Apps are supported",
     },
     Unsupported {
@@ -79,7 +86,10 @@ impl Account<'_> {
     }
 
     fn application_login(&self, log: &mut SearchLog) -> Option<Call> {
-        let secret = self.join.value("secret_access_key").or(self.variable("CLIENT_SECRET"));
+        let secret = self
+            .join
+            .value("secret_access_key")
+            .or(self.variable("CLIENT_SECRET"));
         if let Some(secret) = secret {
             // Consul's documentation puts this value in single quotes.
             let secret = secret.trim_matches('\'');
@@ -97,7 +107,10 @@ impl Account<'_> {
                 Err(why) => log.ignore("AZURE_FEDERATED_TOKEN_FILE", why),
             }
         }
-        for name in ["ARM_CLIENT_CERTIFICATE_PATH", "AZURE_CLIENT_CERTIFICATE_PATH"] {
+        for name in [
+            "ARM_CLIENT_CERTIFICATE_PATH",
+            "AZURE_CLIENT_CERTIFICATE_PATH",
+        ] {
             match self.certificate_login(name) {
                 Ok(Some(call)) => return Some(call),
                 Ok(None) => {}
@@ -108,7 +121,11 @@ impl Account<'_> {
     }
 
     pub async fn subscription(&self) -> Result<String, CloudError> {
-        if let Some(id) = self.join.value("subscription_id").or(self.variable("SUBSCRIPTION_ID")) {
+        if let Some(id) = self
+            .join
+            .value("subscription_id")
+            .or(self.variable("SUBSCRIPTION_ID"))
+        {
             return Ok(id.to_owned());
         }
         let action = "get the subscription from the instance, as subscription_id is not set";
@@ -117,9 +134,13 @@ impl Account<'_> {
     }
 
     fn certificate_login(&self, variable: &str) -> Result<Option<Call>, SettingsError> {
-        let Some(path) = self.environment.path(variable) else { return Ok(None) };
+        let Some(path) = self.environment.path(variable) else {
+            return Ok(None);
+        };
         let application = self.application()?;
-        let chain = self.environment.value("AZURE_CLIENT_SEND_CERTIFICATE_CHAIN");
+        let chain = self
+            .environment
+            .value("AZURE_CLIENT_SEND_CERTIFICATE_CHAIN");
         let login = CertificateLogin {
             path,
             sends_chain: chain
@@ -127,7 +148,10 @@ impl Account<'_> {
             client_id: &application.client_id,
             token_url: &application.token_url,
         };
-        Ok(Some(application.login("client_assertion", &login.assertion(Timestamp::now())?)))
+        Ok(Some(application.login(
+            "client_assertion",
+            &login.assertion(Timestamp::now())?,
+        )))
     }
 
     fn managed_identity_login(&self, log: &mut SearchLog) -> Call {
@@ -147,14 +171,19 @@ impl Account<'_> {
             && environment.value("IDENTITY_SERVER_THUMBPRINT").is_none()
         {
             let call = Call::metadata(action, format!("{url}?{}", query("2019-08-01")));
-            return call.with_header("x-identity-header", secret).with_secret(secret);
+            return call
+                .with_header("x-identity-header", secret)
+                .with_secret(secret);
         }
         for name in ["IDENTITY_ENDPOINT", "MSI_ENDPOINT"] {
             if environment.value(name).is_some() {
                 log.ignore(name, "it asks the metadata service of the VM instead");
             }
         }
-        self.metadata(action, &format!("identity/oauth2/token?{}", query("2018-02-01")))
+        self.metadata(
+            action,
+            &format!("identity/oauth2/token?{}", query("2018-02-01")),
+        )
     }
 
     fn application(&self) -> Result<Application, SettingsError> {
@@ -164,7 +193,11 @@ impl Account<'_> {
         };
         Ok(Application {
             client_id: client_id.to_owned(),
-            token_url: format!("{}/{}/oauth2/v2.0/token", self.authority, encoded(tenant_id)),
+            token_url: format!(
+                "{}/{}/oauth2/v2.0/token",
+                self.authority,
+                encoded(tenant_id)
+            ),
             scope: format!("{}.default", self.resource),
         })
     }
@@ -175,7 +208,8 @@ impl Account<'_> {
 
     /// A variable with Consul's prefix, or else with that of Azure's libraries.
     fn variable(&self, name: &str) -> Option<&str> {
-        self.environment.first(&[&format!("ARM_{name}"), &format!("AZURE_{name}")])
+        self.environment
+            .first(&[&format!("ARM_{name}"), &format!("AZURE_{name}")])
     }
 
     fn metadata(&self, action: &'static str, path: &str) -> Call {
@@ -201,7 +235,11 @@ impl Application {
             ("scope", &self.scope),
             (
                 "client_assertion_type",
-                if field == "client_assertion" { ASSERTION_TYPE } else { "" },
+                if field == "client_assertion" {
+                    ASSERTION_TYPE
+                } else {
+                    ""
+                },
             ),
             (field, proof),
         ];
@@ -244,13 +282,31 @@ mod tests {
     #[tokio::test]
     async fn the_managed_identity_follows_an_unusable_login() {
         for (variables, warning) in [
-            ("ARM_CLIENT_SECRET=hush ARM_TENANT_ID= AZURE_TENANT_ID=", "it needs tenant_id and"),
-            ("AZURE_FEDERATED_TOKEN_FILE=~/absent", "AZURE_FEDERATED_TOKEN_FILE: cannot read"),
-            ("AZURE_CLIENT_CERTIFICATE_PATH=~/other", "is not a PEM file with a certificate"),
-            ("AZURE_USERNAME=a AZURE_PASSWORD=hush", "ignores AZURE_USERNAME"),
+            (
+                "ARM_CLIENT_SECRET=hush ARM_TENANT_ID= AZURE_TENANT_ID=",
+                "it needs tenant_id and",
+            ),
+            (
+                "AZURE_FEDERATED_TOKEN_FILE=~/absent",
+                "AZURE_FEDERATED_TOKEN_FILE: cannot read",
+            ),
+            (
+                "AZURE_CLIENT_CERTIFICATE_PATH=~/other",
+                "is not a PEM file with a certificate",
+            ),
+            (
+                "AZURE_USERNAME=a AZURE_PASSWORD=hush",
+                "ignores AZURE_USERNAME",
+            ),
             ("ARM_USE_MSI=true", ""),
-            ("ARM_OIDC_REQUEST_TOKEN=hush", "ignores ARM_OIDC_REQUEST_TOKEN"),
-            ("AZURE_ENVIRONMENT_FILEPATH=a", "ignores AZURE_ENVIRONMENT_FILEPATH"),
+            (
+                "ARM_OIDC_REQUEST_TOKEN=hush",
+                "ignores ARM_OIDC_REQUEST_TOKEN",
+            ),
+            (
+                "AZURE_ENVIRONMENT_FILEPATH=a",
+                "ignores AZURE_ENVIRONMENT_FILEPATH",
+            ),
             ("MSI_ENDPOINT=a", "ignores MSI_ENDPOINT"),
         ] {
             let mut machine = Machine::start(ENTRY).await;
@@ -265,20 +321,29 @@ mod tests {
     #[tokio::test]
     async fn a_container_app_has_its_own_endpoint() {
         let mut machine = Machine::start(ENTRY).await;
-        machine.export(&format!("IDENTITY_ENDPOINT={}/msi IDENTITY_HEADER=h", machine.cloud.url));
+        machine.export(&format!(
+            "IDENTITY_ENDPOINT={}/msi IDENTITY_HEADER=h",
+            machine.cloud.url
+        ));
         let attempt = machine.search(&[TOKEN, FOUND]).await;
         attempt.assert_found("");
         attempt.assert_sent(0, "GET /msi?api-version=2019-08-01&resource=");
         attempt.assert_sent(0, "x-identity-header: h\r");
         let error = machine.search(&[TOKEN, "{}"]).await.result;
-        assert!(error.starts_with("in the subscription s: no network interface"), "{error}");
+        assert!(
+            error.starts_with("in the subscription s: no network interface"),
+            "{error}"
+        );
     }
 
     #[tokio::test]
     async fn a_certificate_from_windows_signs_an_assertion() {
         let mut machine = Machine::start(ENTRY).await;
         let certificate = "-----BEGIN CERTIFICATE-----\nYWJj\n-----END CERTIFICATE-----\n";
-        let file = format!("\u{feff}{certificate}{}", include_str!("../testdata/rsa.pem"));
+        let file = format!(
+            "\u{feff}{certificate}{}",
+            include_str!("../testdata/rsa.pem")
+        );
         machine.write("own.pem", &file.replace('\n', "\r\n"));
         machine.export(APPLICATION);
         machine.export("AZURE_CLIENT_CERTIFICATE_PATH=~/own.pem");
@@ -286,21 +351,32 @@ mod tests {
         let attempt = machine.search(&[TOKEN, FOUND]).await;
         attempt.assert_found("");
 
-        let (_, assertion) = attempt.requests[0].body.split_once("&client_assertion=").unwrap();
+        let (_, assertion) = attempt.requests[0]
+            .body
+            .split_once("&client_assertion=")
+            .unwrap();
         let part = |index| -> Value {
             let bytes = BASE64_URL_SAFE_NO_PAD.decode(assertion.split('.').nth(index).unwrap());
             serde_json::from_slice(&bytes.unwrap()).unwrap()
         };
         let x5t = "qZk-NkcGgWq6PiVxeFDCbJzQ2J0";
-        assert_eq!(part(0), json!({ "alg": "RS256", "typ": "JWT", "x5t": x5t, "x5c": ["YWJj"] }));
-        assert_eq!(part(1)["aud"], format!("{}/t/oauth2/v2.0/token", machine.cloud.url));
+        assert_eq!(
+            part(0),
+            json!({ "alg": "RS256", "typ": "JWT", "x5t": x5t, "x5c": ["YWJj"] })
+        );
+        assert_eq!(
+            part(1)["aud"],
+            format!("{}/t/oauth2/v2.0/token", machine.cloud.url)
+        );
         assert_eq!([&part(1)["iss"], &part(1)["sub"]], ["c", "c"]);
     }
 
     #[tokio::test]
     async fn a_client_secret_comes_before_arm_use_msi_with_a_warning() {
         let mut machine = Machine::start(ENTRY).await;
-        machine.export(&format!("{APPLICATION} ARM_USE_MSI=true ARM_CLIENT_SECRET=hush"));
+        machine.export(&format!(
+            "{APPLICATION} ARM_USE_MSI=true ARM_CLIENT_SECRET=hush"
+        ));
         let attempt = machine.search(&[TOKEN, FOUND]).await;
         attempt.assert_found("ignores ARM_USE_MSI");
         attempt.assert_sent(0, "client_secret=hush");

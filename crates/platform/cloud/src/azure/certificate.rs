@@ -25,7 +25,9 @@ pub(super) struct CertificateLogin<'a> {
 impl CertificateLogin<'_> {
     pub fn assertion(&self, now: Timestamp) -> Result<String, SettingsError> {
         let assertion = self.sign(&read_file(&self.path)?, now);
-        assertion.ok_or_else(|| SettingsError::NotACertificate { path: self.path.clone() })
+        assertion.ok_or_else(|| SettingsError::NotACertificate {
+            path: self.path.clone(),
+        })
     }
 
     fn sign(&self, text: &str, now: Timestamp) -> Option<String> {
@@ -37,7 +39,9 @@ impl CertificateLogin<'_> {
             alg: "RS256",
             typ: "JWT",
             x5t: BASE64_URL_SAFE_NO_PAD.encode(thumbprint),
-            x5c: sent.map(|block| BASE64_STANDARD.encode(block.contents())).collect(),
+            x5c: sent
+                .map(|block| BASE64_STANDARD.encode(block.contents()))
+                .collect(),
         };
         let id: [u8; 16] = rand::generate(&SystemRandom::new()).ok()?.expose();
         let claims = Claims {

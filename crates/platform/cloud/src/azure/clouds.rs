@@ -23,7 +23,11 @@ const PUBLIC: Cloud = Cloud {
 const CLOUDS: [Cloud; 4] = [
     PUBLIC,
     Cloud {
-        names: &["usgovernment", "azureusgovernment", "azureusgovernmentcloud"],
+        names: &[
+            "usgovernment",
+            "azureusgovernment",
+            "azureusgovernmentcloud",
+        ],
         management: "https://management.usgovcloudapi.net",
         authority: "https://login.microsoftonline.us",
     },
@@ -53,7 +57,11 @@ impl Endpoints {
         let cloud = CLOUDS
             .iter()
             .find(|cloud| management.as_deref() == Some(cloud.management))
-            .or_else(|| CLOUDS.iter().find(|cloud| authority.as_deref() == Some(cloud.authority)))
+            .or_else(|| {
+                CLOUDS
+                    .iter()
+                    .find(|cloud| authority.as_deref() == Some(cloud.authority))
+            })
             .or_else(|| named_cloud(environment, log))
             .unwrap_or(&PUBLIC);
         Endpoints {
@@ -64,14 +72,21 @@ impl Endpoints {
 }
 
 fn named_cloud(environment: &Environment, log: &mut SearchLog) -> Option<&'static Cloud> {
-    ["ARM_ENVIRONMENT", "AZURE_ENVIRONMENT", "AZURE_CLOUD_NAME"].into_iter().find_map(|variable| {
-        let name = environment.value(variable)?.to_lowercase();
-        let cloud = CLOUDS.iter().find(|cloud| cloud.names.contains(&name.as_str()));
-        if cloud.is_none() {
-            log.ignore(variable, "for an unknown cloud, set endpoint and AZURE_AUTHORITY_HOST");
-        }
-        cloud
-    })
+    ["ARM_ENVIRONMENT", "AZURE_ENVIRONMENT", "AZURE_CLOUD_NAME"]
+        .into_iter()
+        .find_map(|variable| {
+            let name = environment.value(variable)?.to_lowercase();
+            let cloud = CLOUDS
+                .iter()
+                .find(|cloud| cloud.names.contains(&name.as_str()));
+            if cloud.is_none() {
+                log.ignore(
+                    variable,
+                    "for an unknown cloud, set endpoint and AZURE_AUTHORITY_HOST",
+                );
+            }
+            cloud
+        })
 }
 
 #[cfg(test)]
@@ -84,8 +99,20 @@ mod tests {
             ("", "AZURE_ENVIRONMENT", "AzureUSGovernmentCloud", 1, 0),
             ("", "ARM_ENVIRONMENT", "china", 2, 0),
             ("", "AZURE_ENVIRONMENT", "production", 0, 1),
-            ("", "AZURE_AUTHORITY_HOST", "https://login.microsoftonline.us/", 1, 0),
-            ("endpoint=management.chinacloudapi.cn", "ARM_ENVIRONMENT", "", 2, 0),
+            (
+                "",
+                "AZURE_AUTHORITY_HOST",
+                "https://login.microsoftonline.us/",
+                1,
+                0,
+            ),
+            (
+                "endpoint=management.chinacloudapi.cn",
+                "ARM_ENVIRONMENT",
+                "",
+                2,
+                0,
+            ),
         ] {
             let entry = format!("provider=azure tag_name=a tag_value=b {keys}");
             let join = CloudJoin::parse(&entry).unwrap();

@@ -26,24 +26,47 @@ pub(crate) async fn discover(
     environment: &Environment,
     log: &mut SearchLog,
 ) -> Result<Addresses, CloudError> {
-    let Endpoints { management, authority } = Endpoints::find(join, environment, log);
+    let Endpoints {
+        management,
+        authority,
+    } = Endpoints::find(join, environment, log);
     let endpoint = without_default_port(&format!("{management}/"));
-    let account = Account { join, environment, authority: &authority, resource: &endpoint };
+    let account = Account {
+        join,
+        environment,
+        authority: &authority,
+        resource: &endpoint,
+    };
     let token = oauth::access_token(&account.login(log)).await?;
     let subscription = account.subscription().await?;
     log.set_location(format!("the subscription {}", subscription.trim()));
-    Api { endpoint, subscription, token }.list(&Search::of(join)).await
+    Api {
+        endpoint,
+        subscription,
+        token,
+    }
+    .list(&Search::of(join))
+    .await
 }
 
 enum Search<'a> {
-    Tag { name: &'a str, value: &'a str },
-    ScaleSet { resource_group: &'a str, name: &'a str },
+    Tag {
+        name: &'a str,
+        value: &'a str,
+    },
+    ScaleSet {
+        resource_group: &'a str,
+        name: &'a str,
+    },
 }
 
 impl Search<'_> {
     fn of(join: &CloudJoin) -> Search<'_> {
         match (join.value("resource_group"), join.value("vm_scale_set")) {
-            (Some(resource_group), Some(name)) => Search::ScaleSet { resource_group, name },
+            (Some(resource_group), Some(name)) => Search::ScaleSet {
+                resource_group,
+                name,
+            },
             _ => Search::Tag {
                 name: join.value("tag_name").unwrap_or_default(),
                 value: join.value("tag_value").unwrap_or_default(),
@@ -57,7 +80,10 @@ impl Search<'_> {
             Search::Tag { .. } => {
                 "providers/Microsoft.Network/networkInterfaces?api-version=2024-05-01".to_owned()
             }
-            Search::ScaleSet { resource_group, name } => format!(
+            Search::ScaleSet {
+                resource_group,
+                name,
+            } => format!(
                 "resourceGroups/{}/providers/Microsoft.Compute/virtualMachineScaleSets/{}\
                  /networkInterfaces?api-version=2018-10-01",
                 encoded(resource_group),
@@ -98,12 +124,19 @@ impl Api {
     async fn list(&self, search: &Search<'_>) -> Result<Addresses, CloudError> {
         let permission = search.permission();
         let subscription = encoded(self.subscription.trim());
-        let mut url = format!("{}subscriptions/{subscription}/{}", self.endpoint, search.path());
+        let mut url = format!(
+            "{}subscriptions/{subscription}/{}",
+            self.endpoint,
+            search.path()
+        );
         let mut found = Addresses::new();
         for _ in 0..PAGES_MAX {
             let call = Call::list(permission, url, &self.token);
             let page: Page = call.json().await?;
-            let chosen = page.value.iter().filter(|interface| search.matches(interface));
+            let chosen = page
+                .value
+                .iter()
+                .filter(|interface| search.matches(interface));
             found.extend(chosen.filter_map(NetworkInterface::primary_address));
             if page.next_link.is_empty() {
                 if found.is_empty() {
@@ -151,8 +184,16 @@ impl NetworkInterface {
     /// The other addresses of an interface may belong to hundreds of pods.
     fn primary_address(&self) -> Option<String> {
         let all = &self.properties.ip_configurations;
-        let primary = all.iter().find(|configuration| configuration.properties.primary);
-        Some(primary.or(all.first())?.properties.private_ip_address.clone())
+        let primary = all
+            .iter()
+            .find(|configuration| configuration.properties.primary);
+        Some(
+            primary
+                .or(all.first())?
+                .properties
+                .private_ip_address
+                .clone(),
+        )
     }
 }
 
@@ -183,10 +224,17 @@ mod tests {
     use super::*;
     use crate::mock::MockCloud;
 
-    const SERVERS: Search<'static> = Search::Tag { name: "role", value: "server" };
+    const SERVERS: Search<'static> = Search::Tag {
+        name: "role",
+        value: "server",
+    };
 
     fn api(cloud: &MockCloud) -> Api {
-        Api { endpoint: format!("{}/", cloud.url), subscription: "s\n".into(), token: "t".into() }
+        Api {
+            endpoint: format!("{}/", cloud.url),
+            subscription: "s\n".into(),
+            token: "t".into(),
+        }
     }
 
     fn interface(tags: Value, address: &str) -> Value {
@@ -213,7 +261,11 @@ mod tests {
         let pages = [&*first.to_string(), &*second.to_string()];
         let (found, requests) = tokio::join!(api.list(&SERVERS), cloud.serve(&pages));
         assert_eq!(Vec::from_iter(found.unwrap()), ["10.0.0.1", "10.0.0.2"]);
-        assert!(requests[0].head.starts_with("GET /subscriptions/s/providers/Microsoft.Network/"));
+        assert!(
+            requests[0]
+                .head
+                .starts_with("GET /subscriptions/s/providers/Microsoft.Network/")
+        );
         assert!(requests[1].head.starts_with("GET /next "));
     }
 
@@ -226,7 +278,11 @@ mod tests {
         let search = Search::of(&join);
         let (found, request) = tokio::join!(api.list(&search), cloud.respond(200, &page));
         assert_eq!(Vec::from_iter(found.unwrap()), ["10.0.0.1"]);
-        assert!(request.head.starts_with("GET /subscriptions/s/resourceGroups/a%2Fb/providers/"));
+        assert!(
+            request
+                .head
+                .starts_with("GET /subscriptions/s/resourceGroups/a%2Fb/providers/")
+        );
     }
 
     #[tokio::test]
@@ -235,8 +291,14 @@ mod tests {
         let other = MockCloud::start().await;
         let api = api(&cloud);
         for (page, expected) in [
-            (json!({ "value": [] }), "the permission Microsoft.Network/networkInterfaces/read"),
-            (json!({ "nextLink": format!("{}/next", other.url) }), "must not get the token"),
+            (
+                json!({ "value": [] }),
+                "the permission Microsoft.Network/networkInterfaces/read",
+            ),
+            (
+                json!({ "nextLink": format!("{}/next", other.url) }),
+                "must not get the token",
+            ),
         ] {
             let page = page.to_string();
             let (result, _) = tokio::join!(api.list(&SERVERS), cloud.respond(200, &page));

@@ -14,8 +14,12 @@ use crate::environment::Environment;
 use crate::log::{SearchLog, Unsupported};
 use crate::{CloudError, oauth};
 
-const PROJECT_VARIABLES: [&str; 4] =
-    ["GOOGLE_CLOUD_PROJECT", "GCLOUD_PROJECT", "GOOGLE_PROJECT", "CLOUDSDK_CORE_PROJECT"];
+const PROJECT_VARIABLES: [&str; 4] = [
+    "GOOGLE_CLOUD_PROJECT",
+    "GCLOUD_PROJECT",
+    "GOOGLE_PROJECT",
+    "CLOUDSDK_CORE_PROJECT",
+];
 const QUOTA_ADVICE: &str = "requests count against the project that is searched";
 pub(super) const INSTANCE_ORIGIN: &str = "the instance's service account";
 pub(super) const UNSUPPORTED: [Unsupported; 7] = [
@@ -35,7 +39,10 @@ pub(super) const UNSUPPORTED: [Unsupported; 7] = [
         advice: "name a file in GOOGLE_APPLICATION_CREDENTIALS",
     },
     Unsupported {
-        variables: &["GOOGLE_CLOUD_UNIVERSE_DOMAIN", "CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE"],
+        variables: &[
+            "GOOGLE_CLOUD_UNIVERSE_DOMAIN",
+            "CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE",
+        ],
         advice: "set endpoint in the entry",
     },
     Unsupported {
@@ -46,12 +53,18 @@ pub(super) const UNSUPPORTED: [Unsupported; 7] = [
         ],
         advice: "it presents no client certificate",
     },
-    Unsupported { variables: &["GOOGLE_CLOUD_QUOTA_PROJECT"], advice: QUOTA_ADVICE },
+    Unsupported {
+        variables: &["GOOGLE_CLOUD_QUOTA_PROJECT"],
+        advice: QUOTA_ADVICE,
+    },
     Unsupported {
         variables: &["CLOUDSDK_CORE_CUSTOM_CA_CERTS_FILE"],
         advice: "add the CA to the system's roots",
     },
-    Unsupported { variables: &["CLOUDSDK_PROXY_ADDRESS"], advice: "set HTTPS_PROXY" },
+    Unsupported {
+        variables: &["CLOUDSDK_PROXY_ADDRESS"],
+        advice: "set HTTPS_PROXY",
+    },
     Unsupported {
         variables: &["GCE_METADATA_IP", "NO_GCE_CHECK"],
         advice: "it asks the metadata server at GCE_METADATA_HOST, or else at the usual address",
@@ -76,7 +89,10 @@ impl Account {
             log.ignore("quota_project_id in the credentials", QUOTA_ADVICE);
         }
         file.check_universe(endpoint)?;
-        Ok(Account { token: file.access_token().await?, project_id: file.project_id })
+        Ok(Account {
+            token: file.access_token().await?,
+            project_id: file.project_id,
+        })
     }
 
     pub async fn of_instance(
@@ -84,17 +100,26 @@ impl Account {
         endpoint: &str,
     ) -> Result<Account, CloudError> {
         let action = "use the instance's service account, and there is no credentials_file";
-        let call = metadata(environment, action, "instance/service-accounts/default/token");
+        let call = metadata(
+            environment,
+            action,
+            "instance/service-accounts/default/token",
+        );
         let token = oauth::access_token(&call).await?;
         if universe::is_public(endpoint) {
             // In the public universe, a metadata server need not know this path.
-            let answer = metadata(environment, action, "universe/universe-domain").text().await;
+            let answer = metadata(environment, action, "universe/universe-domain")
+                .text()
+                .await;
             if let Some(domain) = answer.ok().filter(|text| universe::is_domain(text.trim())) {
                 universe::check(domain.trim(), endpoint)
                     .map_err(|why| CloudError::from(why).with_credentials(INSTANCE_ORIGIN))?;
             }
         }
-        Ok(Account { token, project_id: None })
+        Ok(Account {
+            token,
+            project_id: None,
+        })
     }
 
     /// The project of the entry, this instance, the key file or the environment, in this order.
@@ -109,13 +134,26 @@ impl Account {
         }
         let action = "get the project from the instance, as project_name is not set";
         let of_environment = || environment.first(&PROJECT_VARIABLES).map(str::to_owned);
-        let project = match metadata(environment, action, "project/project-id").text().await {
+        let project = match metadata(environment, action, "project/project-id")
+            .text()
+            .await
+        {
             Ok(project) => project.trim().to_owned(),
-            Err(error) => self.project_id.clone().or_else(of_environment).ok_or(error)?,
+            Err(error) => self
+                .project_id
+                .clone()
+                .or_else(of_environment)
+                .ok_or(error)?,
         };
         for name in PROJECT_VARIABLES {
-            if environment.value(name).is_some_and(|other| other != project) {
-                log.ignore(name, format!("it searches {project}, unless project_name is set"));
+            if environment
+                .value(name)
+                .is_some_and(|other| other != project)
+            {
+                log.ignore(
+                    name,
+                    format!("it searches {project}, unless project_name is set"),
+                );
             }
         }
         Ok(project)
@@ -124,13 +162,18 @@ impl Account {
 
 /// The file that the entry or the environment names.
 pub(super) fn chosen_file(join: &CloudJoin, environment: &Environment) -> Option<PathBuf> {
-    let of_entry = join.value("credentials_file").map(|path| environment.expand(path));
+    let of_entry = join
+        .value("credentials_file")
+        .map(|path| environment.expand(path));
     of_entry.or_else(|| environment.path("GOOGLE_APPLICATION_CREDENTIALS"))
 }
 
 /// The files that `gcloud auth application-default login` has written.
 pub(super) fn gcloud_files(environment: &Environment) -> Vec<PathBuf> {
-    let directories = [environment.path("CLOUDSDK_CONFIG"), environment.in_home(".config/gcloud")];
+    let directories = [
+        environment.path("CLOUDSDK_CONFIG"),
+        environment.in_home(".config/gcloud"),
+    ];
     let directories = directories.into_iter().flatten();
     let paths = directories.map(|path| path.join("application_default_credentials.json"));
     let mut paths = Vec::from_iter(paths.filter(|path| path.exists()));
@@ -140,8 +183,10 @@ pub(super) fn gcloud_files(environment: &Environment) -> Vec<PathBuf> {
 
 fn metadata(environment: &Environment, action: &'static str, path: &str) -> Call {
     let host = environment.first(&["GCE_METADATA_HOST", "GCE_METADATA_ROOT"]);
-    let host =
-        host.unwrap_or("169.254.169.254").trim_start_matches("http://").trim_end_matches('/');
+    let host = host
+        .unwrap_or("169.254.169.254")
+        .trim_start_matches("http://")
+        .trim_end_matches('/');
     Call::metadata(action, format!("http://{host}/computeMetadata/v1/{path}"))
         .with_header("metadata-flavor", "Google")
 }
@@ -180,21 +225,47 @@ mod tests {
         attempt.assert_found("");
         attempt.assert_sent(0, "grant_type=refresh_token");
         attempt.assert_sent(2, "/projects/named/");
-        machine.search(&[TOKEN, "own", FOUND]).await.assert_found("ignores GOOGLE_CLOUD_PROJECT");
+        machine
+            .search(&[TOKEN, "own", FOUND])
+            .await
+            .assert_found("ignores GOOGLE_CLOUD_PROJECT");
         let error = machine.search(&[TOKEN, "own", "{}", "404"]).await.result;
-        assert!(error.starts_with("in the project own: no running machine"), "{error}");
+        assert!(
+            error.starts_with("in the project own: no running machine"),
+            "{error}"
+        );
     }
 
     #[tokio::test]
     async fn the_instance_logs_in_despite_unusable_settings() {
         for (variables, file, warning) in [
-            ("GOOGLE_CREDENTIALS=hush", None, "ignores GOOGLE_CREDENTIALS"),
+            (
+                "GOOGLE_CREDENTIALS=hush",
+                None,
+                "ignores GOOGLE_CREDENTIALS",
+            ),
             ("GOOGLE_API_USE_CLIENT_CERTIFICATE=false", None, ""),
             ("", Some("hush"), "is not a JSON key file"),
-            ("", Some(r#"{"type": "other"}"#), "\"other\" are not supported"),
-            ("", Some(r#"{"quota_project_id": "a"}"#), "ignores quota_project_id"),
-            ("", Some(r#"{"universe_domain": "a"}"#), "belong to the universe \"a\""),
-            ("GCLOUD_KEYFILE_JSON=hush", None, "ignores GCLOUD_KEYFILE_JSON"),
+            (
+                "",
+                Some(r#"{"type": "other"}"#),
+                "\"other\" are not supported",
+            ),
+            (
+                "",
+                Some(r#"{"quota_project_id": "a"}"#),
+                "ignores quota_project_id",
+            ),
+            (
+                "",
+                Some(r#"{"universe_domain": "a"}"#),
+                "belong to the universe \"a\"",
+            ),
+            (
+                "GCLOUD_KEYFILE_JSON=hush",
+                None,
+                "ignores GCLOUD_KEYFILE_JSON",
+            ),
             ("GCE_METADATA_IP=127.0.0.1", None, "ignores GCE_METADATA_IP"),
         ] {
             let mut machine = Machine::start(IN_SHOP).await;
@@ -244,7 +315,9 @@ mod tests {
             "format": { "type": "json", "subject_token_field_name": "id" },
         });
         use_file(&mut machine, &file);
-        let attempt = machine.search(&[r#"{"id": "own"}"#, TOKEN, IMPERSONATED, FOUND]).await;
+        let attempt = machine
+            .search(&[r#"{"id": "own"}"#, TOKEN, IMPERSONATED, FOUND])
+            .await;
         attempt.assert_found("");
         attempt.assert_sent(0, "metadata: True");
         attempt.assert_sent(1, "subject_token=own&");
@@ -254,7 +327,10 @@ mod tests {
         file["credential_source"]["environment_id"] = json!("aws1");
         use_file(&mut machine, &file);
         let error = machine.search(&[]).await.result;
-        assert!(error.contains("environment_id in the credentials is not supported"), "{error}");
+        assert!(
+            error.contains("environment_id in the credentials is not supported"),
+            "{error}"
+        );
     }
 
     #[tokio::test]
@@ -267,16 +343,31 @@ mod tests {
             attempt.assert_found(&format!("ignores the login of gcloud in {path:?}"));
             attempt.assert_sent(refusal.len(), "GET /computeMetadata/");
         }
-        assert!(machine.search(&["502"]).await.result.contains("with the login of gcloud"));
-        machine.write(&format!(".config/gcloud/{GCLOUD_FILE}"), &user(&machine).to_string());
-        machine.search(&["400", TOKEN, FOUND]).await.assert_sent(1, "grant_type=refresh_token");
+        assert!(
+            machine
+                .search(&["502"])
+                .await
+                .result
+                .contains("with the login of gcloud")
+        );
+        machine.write(
+            &format!(".config/gcloud/{GCLOUD_FILE}"),
+            &user(&machine).to_string(),
+        );
+        machine
+            .search(&["400", TOKEN, FOUND])
+            .await
+            .assert_sent(1, "grant_type=refresh_token");
     }
 
     #[tokio::test]
     async fn an_error_names_the_source_of_the_credentials() {
         let mut machine = Machine::start(IN_SHOP).await;
         let error = machine.search(&[TOKEN, "403"]).await.result;
-        assert!(error.contains("with the instance's service account: the credentials"), "{error}");
+        assert!(
+            error.contains("with the instance's service account: the credentials"),
+            "{error}"
+        );
         let file = user(&machine);
         use_file(&mut machine, &file);
         for responses in [&["400"][..], &[TOKEN, "403"]] {
@@ -288,9 +379,11 @@ mod tests {
     #[tokio::test]
     async fn an_instance_in_another_universe_has_no_token_for_the_public_one() {
         let machine = Machine::start(IN_SHOP).await;
-        for (status, domain, is_allowed) in
-            [(200, "googleapis.com", true), (404, "", true), (200, "own.test\n", false)]
-        {
+        for (status, domain, is_allowed) in [
+            (200, "googleapis.com", true),
+            (404, "", true),
+            (200, "own.test\n", false),
+        ] {
             let serving = async {
                 machine.cloud.respond(200, TOKEN).await;
                 machine.cloud.respond(status, domain).await

@@ -56,8 +56,13 @@ impl TokenSource {
     fn call(&self, url: &str) -> Call {
         let call = Call::metadata("get the token of the external account", url.to_owned());
         // Only a service on this machine hands out tokens without TLS.
-        let call = Call { is_metadata: url.starts_with("http://"), ..call };
+        let call = Call {
+            is_metadata: url.starts_with("http://"),
+            ..call
+        };
         let headers = self.headers.iter();
-        headers.fold(call, |call, (name, value)| call.with_header(name, value).with_secret(value))
+        headers.fold(call, |call, (name, value)| {
+            call.with_header(name, value).with_secret(value)
+        })
     }
 }

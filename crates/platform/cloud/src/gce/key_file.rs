@@ -78,7 +78,11 @@ impl KeyFile {
     /// Fails if `url`, or a URL that the login uses, must not get these credentials.
     pub fn check_universe(&self, url: &str) -> Result<(), SettingsError> {
         let source = self.source_credentials.as_deref().unwrap_or(self);
-        for url in [url, source.login_url(), &self.service_account_impersonation_url] {
+        for url in [
+            url,
+            source.login_url(),
+            &self.service_account_impersonation_url,
+        ] {
             universe::check(&self.universe_domain, url)?;
             universe::check(&source.universe_domain, url)?;
         }
@@ -102,7 +106,9 @@ impl KeyFile {
         };
         let call = call.with_header("content-type", "application/json");
         let response: ImpersonatedToken = call.json().await?;
-        response.access_token.ok_or_else(|| call.failed(CallError::NoAccessToken))
+        response
+            .access_token
+            .ok_or_else(|| call.failed(CallError::NoAccessToken))
     }
 
     fn login_url(&self) -> &str {
@@ -133,7 +139,9 @@ impl KeyFile {
                     ("grant_type", "refresh_token"),
                 ];
                 let call = Call::login(url.to_owned(), &fields);
-                Ok(call.with_secret(&self.refresh_token).with_secret(&self.client_secret))
+                Ok(call
+                    .with_secret(&self.refresh_token)
+                    .with_secret(&self.client_secret))
             }
             Some(KeyKind::ExternalAccount) => self.exchange(scope).await,
             Some(KeyKind::Other(kind)) => {
@@ -154,8 +162,14 @@ impl KeyFile {
         let project = self.workforce_pool_user_project.as_ref();
         let options = project.map(|project| json!({ "userProject": project }).to_string());
         let fields = [
-            ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
-            ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token"),
+            (
+                "grant_type",
+                "urn:ietf:params:oauth:grant-type:token-exchange",
+            ),
+            (
+                "requested_token_type",
+                "urn:ietf:params:oauth:token-type:access_token",
+            ),
             ("audience", &self.audience),
             ("subject_token_type", &self.subject_token_type),
             ("subject_token", &token),
@@ -167,7 +181,11 @@ impl KeyFile {
 
     /// A JWT that the service account has signed. None if its key is invalid.
     fn assertion(&self, audience: &str, scope: &'static str, now: Timestamp) -> Option<String> {
-        let header = JwtHeader { alg: "RS256", typ: "JWT", kid: &self.private_key_id };
+        let header = JwtHeader {
+            alg: "RS256",
+            typ: "JWT",
+            kid: &self.private_key_id,
+        };
         let claims = JwtClaims {
             iss: &self.client_email,
             scope,
@@ -215,7 +233,9 @@ mod tests {
     }
 
     async fn login(content: &str) -> Result<Call, CloudError> {
-        read(content)?.login(SCOPE, Timestamp::from_second(1000).unwrap()).await
+        read(content)?
+            .login(SCOPE, Timestamp::from_second(1000).unwrap())
+            .await
     }
 
     #[tokio::test]
@@ -238,9 +258,13 @@ mod tests {
         let bytes = |part: &str| BASE64_URL_SAFE_NO_PAD.decode(part).unwrap();
         let key = read(&content).unwrap().rsa_key().unwrap();
         let public = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, key.public());
-        public.verify(message.as_bytes(), &bytes(signature)).unwrap();
+        public
+            .verify(message.as_bytes(), &bytes(signature))
+            .unwrap();
 
-        let parts = message.split('.').map(|part| serde_json::from_slice(&bytes(part)).unwrap());
+        let parts = message
+            .split('.')
+            .map(|part| serde_json::from_slice(&bytes(part)).unwrap());
         let header = json!({ "alg": "RS256", "typ": "JWT", "kid": "k1" });
         let claims = json!({
             "iss": "join@shop.test", "scope": SCOPE, "aud": call.url, "iat": 1000, "exp": 1600,
@@ -269,10 +293,16 @@ mod tests {
                 r#"{"type": "gdch_service_account"}"#,
                 "the type \"gdch_service_account\" are not supported",
             ),
-            (r#"{"type": "service_account", "private_key": "hush"}"#, "is not an RSA key"),
+            (
+                r#"{"type": "service_account", "private_key": "hush"}"#,
+                "is not an RSA key",
+            ),
         ] {
             let message = login(content).await.err().unwrap().to_string();
-            assert!(message.contains(expected) && !message.contains("hush"), "{message}");
+            assert!(
+                message.contains(expected) && !message.contains("hush"),
+                "{message}"
+            );
         }
     }
 

@@ -31,7 +31,11 @@ pub(crate) async fn discover(
 ) -> Result<Addresses, CloudError> {
     log.ignore_variables(environment, &account::UNSUPPORTED);
     let endpoint = base_url(join.value("endpoint").unwrap_or("compute.googleapis.com"));
-    let search = Search { join, environment, endpoint: &endpoint };
+    let search = Search {
+        join,
+        environment,
+        endpoint: &endpoint,
+    };
     if let Some(path) = account::chosen_file(join, environment) {
         let origin = format!("the credentials in {path:?}");
         let result = match Account::of_file(&path, &endpoint, log).await {
@@ -53,7 +57,10 @@ pub(crate) async fn discover(
         }
     }
     let account = Account::of_instance(environment, &endpoint).await?;
-    search.run(&account, log).await.map_err(|error| error.with_credentials(INSTANCE_ORIGIN))
+    search
+        .run(&account, log)
+        .await
+        .map_err(|error| error.with_credentials(INSTANCE_ORIGIN))
 }
 
 struct Search<'a> {
@@ -66,8 +73,16 @@ impl Search<'_> {
     async fn run(&self, account: &Account, log: &mut SearchLog) -> Result<Addresses, CloudError> {
         let project = account.project(self.join, self.environment, log).await?;
         log.set_location(format!("the project {project}"));
-        let path = format!("compute/v1/projects/{}/aggregated/instances", encoded(&project));
-        list(self.join, format!("{}/{path}", self.endpoint), &account.token).await
+        let path = format!(
+            "compute/v1/projects/{}/aggregated/instances",
+            encoded(&project)
+        );
+        list(
+            self.join,
+            format!("{}/{path}", self.endpoint),
+            &account.token,
+        )
+        .await
     }
 }
 
@@ -87,7 +102,10 @@ async fn list(join: &CloudJoin, url: String, token: &str) -> Result<Addresses, C
         let page: Page = call.json().await?;
         for (scope, zone) in page.items {
             if zone_pattern.is_match(scope.trim_start_matches("zones/")) {
-                let chosen = zone.instances.into_iter().filter(|instance| instance.matches(join));
+                let chosen = zone
+                    .instances
+                    .into_iter()
+                    .filter(|instance| instance.matches(join));
                 found.extend(chosen.filter_map(Instance::into_private_address));
             }
         }
@@ -103,7 +121,8 @@ async fn list(join: &CloudJoin, url: String, token: &str) -> Result<Addresses, C
 fn filter(join: &CloudJoin) -> String {
     // A value in a filter is a regular expression. Other labels are only compared here.
     let is_plain = |text: &&str| {
-        text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        text.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let plain = |key| join.value(key).filter(is_plain);
     match (plain("label_key"), plain("label_value")) {
@@ -139,14 +158,21 @@ impl Instance {
     fn matches(&self, join: &CloudJoin) -> bool {
         let has_tag = |wanted| self.tags.items.iter().any(|tag| tag == wanted);
         let label_value = join.value("label_value").unwrap_or_default();
-        let has_label = |key| self.labels.get(key).is_some_and(|value| value == label_value);
+        let has_label = |key| {
+            self.labels
+                .get(key)
+                .is_some_and(|value| value == label_value)
+        };
         self.status == InstanceStatus::MayBeRunning
             && join.value("tag_value").is_none_or(has_tag)
             && join.value("label_key").is_none_or(has_label)
     }
 
     fn into_private_address(self) -> Option<String> {
-        self.network_interfaces.into_iter().next().map(|interface| interface.network_ip)
+        self.network_interfaces
+            .into_iter()
+            .next()
+            .map(|interface| interface.network_ip)
     }
 }
 
@@ -214,7 +240,11 @@ mod tests {
                 encoded(&filter(&join)),
                 encoded(FIELDS)
             );
-            assert!(requests[1].head.starts_with(&second), "{}", requests[1].head);
+            assert!(
+                requests[1].head.starts_with(&second),
+                "{}",
+                requests[1].head
+            );
         }
     }
 
@@ -222,7 +252,10 @@ mod tests {
     fn the_filter_names_a_plain_label_but_no_tag() {
         for (settings, expected) in [
             ("tag_value=server", "status ne TERMINATED"),
-            ("label_key=a label_value=b-1", "(status ne TERMINATED) (labels.a eq b-1)"),
+            (
+                "label_key=a label_value=b-1",
+                "(status ne TERMINATED) (labels.a eq b-1)",
+            ),
             ("label_key=a label_value=b)", "status ne TERMINATED"),
         ] {
             let join = CloudJoin::parse(&format!("provider=gce {settings}")).unwrap();

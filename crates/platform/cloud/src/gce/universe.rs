@@ -19,9 +19,13 @@ pub(super) fn check(domain: &str, url: &str) -> Result<(), SettingsError> {
 }
 
 pub(super) fn is_public(url: &str) -> bool {
-    let Ok(url) = url.parse::<Uri>() else { return false };
+    let Ok(url) = url.parse::<Uri>() else {
+        return false;
+    };
     let host = url.host().unwrap_or_default().to_lowercase();
-    host.trim_end_matches('.').strip_suffix(PUBLIC_DOMAIN).is_some_and(|rest| rest.ends_with('.'))
+    host.trim_end_matches('.')
+        .strip_suffix(PUBLIC_DOMAIN)
+        .is_some_and(|rest| rest.ends_with('.'))
 }
 
 pub(super) fn is_domain(text: &str) -> bool {

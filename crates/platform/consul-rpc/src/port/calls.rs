@@ -67,13 +67,27 @@ impl Connection {
         peer: Arc<Peer>,
         send_credit: Option<Arc<Semaphore>>,
     ) -> Connection {
-        Connection { port, peer, calls: TaskTracker::new(), send_credit, served: OnceLock::new() }
+        Connection {
+            port,
+            peer,
+            calls: TaskTracker::new(),
+            send_credit,
+            served: OnceLock::new(),
+        }
     }
 
     fn note_success(&self) {
         // A connection that only fetches a certificate does not show that other calls work.
         if self.peer.purpose != Purpose::Certificate {
-            let add = || self.port.handle.api().membership.lan.served.add(self.peer.address.ip());
+            let add = || {
+                self.port
+                    .handle
+                    .api()
+                    .membership
+                    .lan
+                    .served
+                    .add(self.peer.address.ip())
+            };
             self.served.get_or_init(add);
         }
     }
@@ -121,9 +135,15 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
     }
 
     async fn serve_next(&mut self) -> io::Result<()> {
-        let Connection { port, peer, calls, .. } = self.connection;
+        let Connection {
+            port, peer, calls, ..
+        } = self.connection;
         let _call = calls.token();
-        let header = self.reader.value(HEADER_BYTES_MAX).await?.map_err(invalid)?;
+        let header = self
+            .reader
+            .value(HEADER_BYTES_MAX)
+            .await?
+            .map_err(invalid)?;
         let header: Header = msgpack::decode(&header).map_err(invalid)?;
         let bytes_max = if peer.purpose == Purpose::Certificate {
             BODY_BYTES_FREE
@@ -150,7 +170,12 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
             if result.is_ok() {
                 self.connection.note_success();
             }
-            report(self.connection, &header.service_method, result.as_ref().err(), began);
+            report(
+                self.connection,
+                &header.service_method,
+                result.as_ref().err(),
+                began,
+            );
             send(self.connection, &mut self.writer, header, result).await
         });
         tokio::select! {
@@ -174,9 +199,10 @@ fn report(connection: &Connection, method: &str, error: Option<&RpcError>, began
             Warning::UnknownMethod,
             "which Tribune does not serve, so the feature that needs it fails on that agent",
         ),
-        Some(RpcError::Codec(_)) => {
-            (Warning::Arguments, "with arguments that this server cannot read")
-        }
+        Some(RpcError::Codec(_)) => (
+            Warning::Arguments,
+            "with arguments that this server cannot read",
+        ),
         Some(RpcError::TooLarge { .. }) => {
             (Warning::Arguments, "with arguments that are too large")
         }
@@ -194,7 +220,11 @@ fn report(connection: &Connection, method: &str, error: Option<&RpcError>, began
         _ => return,
     };
     port.server.count_unreadable_request();
-    port.warn(warning, from.ip(), &format!("a Consul agent called {method:?}, {problem}"));
+    port.warn(
+        warning,
+        from.ip(),
+        &format!("a Consul agent called {method:?}, {problem}"),
+    );
 }
 
 async fn send(
@@ -211,7 +241,9 @@ async fn send(
             (Reply::empty(), None)
         }
     };
-    let Reply { start, mut rest, .. } = reply;
+    let Reply {
+        start, mut rest, ..
+    } = reply;
     let time_max = REPLY_TIME_MAX + Duration::from_secs(rest.len() as u64 / SPEED_BYTES_MIN);
     let mut first = Vec::with_capacity(HEADER_BYTES_MAX + rest.len().min(FRAME_BYTES_MAX));
     msgpack::append(&mut first, &header).map_err(invalid)?;
@@ -220,12 +252,17 @@ async fn send(
     first.extend_from_slice(rest.get(..room).unwrap_or_default());
     rest.advance(room);
     let write = async {
-        for frame in first.chunks(FRAME_BYTES_MAX).chain(rest.chunks(FRAME_BYTES_MAX)) {
+        for frame in first
+            .chunks(FRAME_BYTES_MAX)
+            .chain(rest.chunks(FRAME_BYTES_MAX))
+        {
             match &connection.send_credit {
                 Some(credit) => write_with_credit(writer, frame, credit).await?,
                 None => writer.write_all(frame).await?,
             }
-            transfer.iter().for_each(|transfer| transfer.moved(frame.len()));
+            transfer
+                .iter()
+                .for_each(|transfer| transfer.moved(frame.len()));
         }
         writer.flush().await
     };
@@ -250,9 +287,14 @@ async fn write_with_credit(
         let mut permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
         let attempt = poll_fn(|context| {
             // The window has opened since the first poll: the next attempt needs credit again.
-            let Some(mut permits) = permits.take() else { return Poll::Ready(Ok(0)) };
+            let Some(mut permits) = permits.take() else {
+                return Poll::Ready(Ok(0));
+            };
             let written = ready!(Pin::new(&mut *writer).poll_write(context, bytes))?;
-            permits.split(written).into_iter().for_each(SemaphorePermit::forget);
+            permits
+                .split(written)
+                .into_iter()
+                .for_each(SemaphorePermit::forget);
             Poll::Ready(io::Result::Ok(written))
         });
         let written = attempt.await?;

@@ -83,10 +83,16 @@ impl Port {
                 }
                 Some(connection) = connections.recv() => connection,
             };
-            let Ok(address) = connection.stream.peer_ip() else { continue };
+            let Ok(address) = connection.stream.peer_ip() else {
+                continue;
+            };
             let of_address = counts.get(&address).copied().unwrap_or_default();
             if let Some(why) = self.refusal(tasks.len(), of_address) {
-                self.warn(Warning::Connections, address, &format!("refused a Consul agent: {why}"));
+                self.warn(
+                    Warning::Connections,
+                    address,
+                    &format!("refused a Consul agent: {why}"),
+                );
                 continue;
             }
             counts.insert(address, of_address + 1);
@@ -99,14 +105,19 @@ impl Port {
             }));
         }
         drop(connections);
-        let _ = timeout(DRAIN_TIME_MAX, async { while tasks.join_next().await.is_some() {} }).await;
+        let _ = timeout(DRAIN_TIME_MAX, async {
+            while tasks.join_next().await.is_some() {}
+        })
+        .await;
     }
 
     /// Why one more connection is too many.
     fn refusal(&self, open: usize, of_address: u32) -> Option<String> {
         let address_max = self.handle.api().config.limits.agents_per_address_max;
         if open >= CONSUL_CONNECTIONS_MAX {
-            Some(format!("this server has {open} such connections; add servers"))
+            Some(format!(
+                "this server has {open} such connections; add servers"
+            ))
         } else if address_max > 0 && of_address >= address_max {
             Some(format!(
                 "its address has {address_max} connections; raise limits.rpc_max_conns_per_client"
@@ -117,22 +128,43 @@ impl Port {
     }
 
     async fn serve(self: Arc<Self>, connection: ConsulConnection) -> io::Result<()> {
-        let ConsulConnection { mut stream, protocol, session } = connection;
+        let ConsulConnection {
+            mut stream,
+            protocol,
+            session,
+        } = connection;
         stream.move_here()?;
         let mut address = stream.socket().peer_addr()?;
         address.set_ip(address.ip().to_canonical());
-        let peer = Arc::new(Peer { address, purpose: protocol.purpose() });
+        let peer = Arc::new(Peer {
+            address,
+            purpose: protocol.purpose(),
+        });
         let work = match protocol {
             ConsulProtocol::Calls => {
-                self.handle.api().membership.lan.refused.note_connected(address.ip());
+                self.handle
+                    .api()
+                    .membership
+                    .lan
+                    .refused
+                    .note_connected(address.ip());
                 boxed(multiplex::serve(self, peer, stream))
             }
             ConsulProtocol::Snapshot => boxed(snapshot::serve(self, peer, stream)),
             ConsulProtocol::AutoEncrypt => boxed(async move {
-                timeout(AUTO_ENCRYPT_TIME_MAX, calls::serve_one(&self, &peer, stream)).await?
+                timeout(
+                    AUTO_ENCRYPT_TIME_MAX,
+                    calls::serve_one(&self, &peer, stream),
+                )
+                .await?
             }),
             ConsulProtocol::Streaming => {
-                self.handle.api().membership.lan.refused.note_streaming(address.ip());
+                self.handle
+                    .api()
+                    .membership
+                    .lan
+                    .refused
+                    .note_streaming(address.ip());
                 self.warn(Warning::Streaming, address.ip(), CANNOT_STREAM);
                 return Ok(());
             }

@@ -34,8 +34,10 @@ const FAREWELL_TIME: Duration = Duration::from_millis(250);
 
 pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> io::Result<()> {
     let socket = Socket::new(stream);
-    let (send_credit, has_received) =
-        (Some(socket.send_credit.clone()), socket.has_received.clone());
+    let (send_credit, has_received) = (
+        Some(socket.send_credit.clone()),
+        socket.has_received.clone(),
+    );
     let connection = Arc::new(Connection::new(port, peer, send_credit));
     let (close, closing) = oneshot::channel();
     // In a task of their own, frames do not pay for polling the rare events below.
@@ -73,14 +75,19 @@ async fn carry_frames(
 ) -> io::Result<()> {
     let Connection { port, peer, .. } = &*connection;
     let mut session = yamux::Connection::new(socket, settings(), yamux::Mode::Server);
-    let (mut streams, limits) = (JoinSet::new(), port.streams.of_connection(peer.address.ip()));
+    let (mut streams, limits) = (
+        JoinSet::new(),
+        port.streams.of_connection(peer.address.ip()),
+    );
     loop {
         let next = tokio::select! {
             biased;
             next = poll_fn(|context| session.poll_next_inbound(context)) => next,
             _ = &mut closing => break,
         };
-        let Some(stream) = next.transpose().map_err(io::Error::other)? else { return Ok(()) };
+        let Some(stream) = next.transpose().map_err(io::Error::other)? else {
+            return Ok(());
+        };
         while streams.try_join_next().is_some() {}
         match limits.admit() {
             Ok(permit) => {
@@ -93,7 +100,9 @@ async fn carry_frames(
             }
         }
     }
-    poll_fn(|context| session.poll_close(context)).await.map_err(io::Error::other)
+    poll_fn(|context| session.poll_close(context))
+        .await
+        .map_err(io::Error::other)
 }
 
 async fn serve_stream(
@@ -119,6 +128,8 @@ fn settings() -> yamux::Config {
     // No stream gets more than its first window: requests are short.
     let window_bytes = streams_max.saturating_mul(yamux::DEFAULT_CREDIT as usize);
     let mut settings = yamux::Config::default();
-    settings.set_max_connection_receive_window(Some(window_bytes)).set_max_num_streams(streams_max);
+    settings
+        .set_max_connection_receive_window(Some(window_bytes))
+        .set_max_num_streams(streams_max);
     settings
 }

@@ -50,12 +50,19 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let request = reader.value(BODY_BYTES_FREE).await?;
     let (header, archive) = match answer(&port, peer, request, &mut reader).await {
         Ok(response) => (
-            SnapshotResponse { error: String::new(), meta: response.meta() },
+            SnapshotResponse {
+                error: String::new(),
+                meta: response.meta(),
+            },
             response.reply.stream,
         ),
-        Err(error) => {
-            (SnapshotResponse { error: error.to_string(), meta: Default::default() }, None)
-        }
+        Err(error) => (
+            SnapshotResponse {
+                error: error.to_string(),
+                meta: Default::default(),
+            },
+            None,
+        ),
     };
     write(&mut writer, &msgpack::encode(&header).map_err(invalid)?).await?;
     if let Some(mut archive) = archive {

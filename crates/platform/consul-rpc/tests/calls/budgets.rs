@@ -36,7 +36,10 @@ async fn the_decoded_arguments_of_a_blocking_call_count() {
     assert_eq!(budget.held_bytes(), 0);
 
     let _most = take(budget, (64 << 20) - 100_000);
-    assert!(matches!(server.call("Catalog.ServiceNodes", &watch).await, Err(RpcError::Busy(_))));
+    assert!(matches!(
+        server.call("Catalog.ServiceNodes", &watch).await,
+        Err(RpcError::Busy(_))
+    ));
 }
 
 #[tokio::test]
@@ -57,7 +60,10 @@ async fn without_memory_for_its_reply_a_transaction_writes_nothing() {
     let op = |verb, key| json!({"KV": {"Verb": verb, "DirEnt": {"Key": key}}});
     let txn = json!({"Ops": [op("set", "new"), op("get", "long")]});
     let all = take(&server.api.budgets.answers, ANSWERS_BYTES_MAX);
-    assert!(matches!(server.call("Txn.Apply", &txn).await, Err(RpcError::Busy(_))));
+    assert!(matches!(
+        server.call("Txn.Apply", &txn).await,
+        Err(RpcError::Busy(_))
+    ));
     assert_eq!(server.http("GET /v1/kv/?keys", "").await, json!(["long"]));
     drop(all);
     assert!(server.reply("Txn.Apply", &txn).await.unwrap().is_of_write);
@@ -69,8 +75,10 @@ async fn a_long_list_of_entries_counts() {
     let config = json!({"long": "x".repeat(100_000)});
     let entry = json!({"Kind": "proxy-defaults", "Name": "global", "Config": config});
     server.http("PUT /v1/config", &entry.to_string()).await;
-    let _reply =
-        server.reply("ConfigEntry.List", &json!({"Kind": "proxy-defaults"})).await.unwrap();
+    let _reply = server
+        .reply("ConfigEntry.List", &json!({"Kind": "proxy-defaults"}))
+        .await
+        .unwrap();
     assert!(server.api.budgets.answers.held_bytes() > 100_000);
 }
 
@@ -95,11 +103,21 @@ async fn woken(
         while server.server.waiting() < waiting + 3 {
             tokio::task::yield_now().await;
         }
-        let route = if change["Kind"].is_null() { "connect/ca/configuration" } else { "config" };
-        server.http(&format!("PUT /v1/{route}"), &change.to_string()).await;
+        let route = if change["Kind"].is_null() {
+            "connect/ca/configuration"
+        } else {
+            "config"
+        };
+        server
+            .http(&format!("PUT /v1/{route}"), &change.to_string())
+            .await;
     };
-    let (first, second, third, ()) =
-        tokio::join!(wait(arguments[0]), wait(arguments[0]), wait(arguments[1]), wake);
+    let (first, second, third, ()) = tokio::join!(
+        wait(arguments[0]),
+        wait(arguments[0]),
+        wait(arguments[1]),
+        wake
+    );
     [first, second, third]
 }
 
@@ -110,7 +128,9 @@ async fn waiters_share_an_encoding_only_if_their_arguments_are_the_same() {
         let services = json!([{"Name": service}]);
         json!({"Kind": "terminating-gateway", "Name": name, "Services": services})
     };
-    server.http("PUT /v1/config", &gateway("all", "*").to_string()).await;
+    server
+        .http("PUT /v1/config", &gateway("all", "*").to_string())
+        .await;
     let defaults =
         |protocol| json!({"Kind": "service-defaults", "Name": "db", "Protocol": protocol});
     let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
@@ -120,11 +140,19 @@ async fn waiters_share_an_encoding_only_if_their_arguments_are_the_same() {
     let [one, two, all] = ["one", "two", "all"].map(|name| json!({"ServiceName": name}));
     for (method, arguments, change) in [
         ("DiscoveryChain.Get", [&db, &elsewhere], defaults("http")),
-        ("ConfigEntry.ResolveServiceConfig", [&db, &db], defaults("grpc")),
+        (
+            "ConfigEntry.ResolveServiceConfig",
+            [&db, &db],
+            defaults("grpc"),
+        ),
         ("ConnectCA.Roots", [&none, &none], rotation),
         ("Catalog.GatewayServices", [&one, &two], gateway("one", "a")),
         ("Catalog.GatewayServices", [&all, &all], gateway("one", "b")),
-        ("Internal.GatewayServiceDump", [&one, &two], gateway("one", "c")),
+        (
+            "Internal.GatewayServiceDump",
+            [&one, &two],
+            gateway("one", "c"),
+        ),
     ] {
         let [first, second, third] = woken(&server, method, arguments, &change).await;
         assert_eq!(first.as_ptr(), second.as_ptr(), "{method}");

@@ -54,7 +54,14 @@ fn the_types_of_the_api_have_the_binary_forms_of_go() {
 fn nil_is_zero_and_unknown_fields_and_broken_text_are_accepted() {
     let sent = b"\x84\xa4Node\xc0\xa5Later\x91\x80\xa6Output\xa2a\xc3\xabServiceTags\x91\xc0";
     let (output, service_tags) = ("a\u{fffd}".to_owned(), Some(vec![String::new()]));
-    assert_eq!(decode(sent), Ok(HealthCheck { output, service_tags, ..HealthCheck::default() }));
+    assert_eq!(
+        decode(sent),
+        Ok(HealthCheck {
+            output,
+            service_tags,
+            ..HealthCheck::default()
+        })
+    );
     assert_eq!(decode(b"\xc0"), Ok(HealthCheck::default()));
 }
 
@@ -67,14 +74,26 @@ fn a_struct_sees_only_its_own_fields_but_also_their_zero_values() {
         name: Option<String>,
     }
     let sent = b"\x83\xa1\xff\xa1\xff\xa5later\x81\xa4name\x01\xa3old\xa0";
-    assert_eq!(decode(sent), Ok(Known { name: Some(String::new()) }));
-    assert_eq!(decode::<Known>(b"\x81\xa5later\xa2x"), Err(CodecError::Truncated));
+    assert_eq!(
+        decode(sent),
+        Ok(Known {
+            name: Some(String::new())
+        })
+    );
+    assert_eq!(
+        decode::<Known>(b"\x81\xa5later\xa2x"),
+        Err(CodecError::Truncated)
+    );
 }
 
 #[test]
 fn text_with_the_bytes_of_a_time_stays_text() {
     let bytes = GoTime::from_unix_secs(1_700_000_000).to_binary();
-    let sent = encode(&std::collections::BTreeMap::from([("Output", RawBytes(&bytes))])).unwrap();
+    let sent = encode(&std::collections::BTreeMap::from([(
+        "Output",
+        RawBytes(&bytes),
+    )]))
+    .unwrap();
     let text = String::from_utf8_lossy(&bytes);
     assert_eq!(decode::<HealthCheck>(&sent).unwrap().output, text);
     assert_eq!(decode::<Value>(&sent).unwrap(), json!({"Output": text}));
@@ -84,8 +103,14 @@ fn text_with_the_bytes_of_a_time_stays_text() {
 fn depth_and_memory_are_limited() {
     assert_eq!(decode::<Value>(&[0x91; 100_000]), Err(CodecError::TooDeep));
     let empty_checks = [&[0xdd, 0, 0x10, 0, 0][..], &[0x80; 1 << 20]].concat();
-    assert_eq!(decode::<Vec<HealthCheck>>(&empty_checks), Err(CodecError::TooManyItems));
-    assert_eq!(decode::<Vec<u8>>(&[0xdd, 0xff, 0xff, 0xff, 0xff]), Err(CodecError::Truncated));
+    assert_eq!(
+        decode::<Vec<HealthCheck>>(&empty_checks),
+        Err(CodecError::TooManyItems)
+    );
+    assert_eq!(
+        decode::<Vec<u8>>(&[0xdd, 0xff, 0xff, 0xff, 0xff]),
+        Err(CodecError::Truncated)
+    );
 }
 
 #[test]
@@ -108,7 +133,12 @@ fn packed_arguments_have_their_options_in_the_last_value() {
     let mut packed = Packed::default();
     packed.push("service-defaults").unwrap();
     packed.push(&json!({"Datacenter": "dc2"})).unwrap();
-    assert_eq!(CallOptions::of(&encode(&packed).unwrap()).unwrap().datacenter, "dc2");
+    assert_eq!(
+        CallOptions::of(&encode(&packed).unwrap())
+            .unwrap()
+            .datacenter,
+        "dc2"
+    );
 }
 
 proptest! {
@@ -156,18 +186,31 @@ fn only_the_faster_decoding_takes_a_zero_for_an_absent_field() {
         full: Option<String>,
     }
     let bytes = encode(&json!({ "empty": "", "full": "x", "other": 0 })).unwrap();
-    let texts =
-        |empty: Option<&str>| Texts { empty: empty.map(Into::into), full: Some("x".into()) };
-    assert_eq!((decode(&bytes), decode_nonzero(&bytes)), (Ok(texts(Some(""))), Ok(texts(None))));
+    let texts = |empty: Option<&str>| Texts {
+        empty: empty.map(Into::into),
+        full: Some("x".into()),
+    };
+    assert_eq!(
+        (decode(&bytes), decode_nonzero(&bytes)),
+        (Ok(texts(Some(""))), Ok(texts(None)))
+    );
 }
 
 #[test]
 fn the_variable_of_a_templated_policy_has_the_name_of_its_go_field() {
-    let variables = Variables { name: "web".to_owned() };
+    let variables = Variables {
+        name: "web".to_owned(),
+    };
     let encoded = encode(&variables).unwrap();
     assert!(encoded.ends_with(b"\xa4Name\xa3web"));
     assert_eq!(decode::<Variables>(&encoded), Ok(variables));
-    assert_eq!(decode::<Variables>(b"\x81\xa4Name\xc0"), Ok(Variables::default()));
+    assert_eq!(
+        decode::<Variables>(b"\x81\xa4Name\xc0"),
+        Ok(Variables::default())
+    );
     assert_eq!(decode::<Variables>(b"\xc0"), Ok(Variables::default()));
-    assert_eq!(decode::<Variables>(b"\x81\xa4name\xa3web"), Ok(Variables::default()));
+    assert_eq!(
+        decode::<Variables>(b"\x81\xa4name\xa3web"),
+        Ok(Variables::default())
+    );
 }

@@ -20,10 +20,19 @@ async fn sign(server: &TestServer, token: &str, names: &[&str]) -> Result<Value,
     let mut params = CertificateParams::new(hosts).unwrap();
     for uri in uris {
         let uri = uri.replace("DOMAIN", roots["TrustDomain"].as_str().unwrap());
-        params.subject_alt_names.push(SanType::URI(uri.try_into().unwrap()));
+        params
+            .subject_alt_names
+            .push(SanType::URI(uri.try_into().unwrap()));
     }
-    let request = params.serialize_request(&KeyPair::generate().unwrap()).unwrap();
-    server.call("ConnectCA.Sign", &json!({ "CSR": request.pem().unwrap(), "Token": token })).await
+    let request = params
+        .serialize_request(&KeyPair::generate().unwrap())
+        .unwrap();
+    server
+        .call(
+            "ConnectCA.Sign",
+            &json!({ "CSR": request.pem().unwrap(), "Token": token }),
+        )
+        .await
 }
 
 const WEB: &str = "spiffe://DOMAIN/ns/default/dc/dc1/svc/web";
@@ -50,12 +59,36 @@ async fn a_service_gets_only_its_own_identity() {
         (token, vec!["web.example"], "exactly one URI"),
         (token, vec![WEB, "server.dc1.consul"], "is not a host"),
         (token, vec![WEB, "10.0.0.1"], "IP address"),
-        (token, vec!["spiffe://other.consul/ns/default/dc/dc1/svc/web"], "this CA signs for"),
-        (token, vec!["spiffe://DOMAIN/ns/default/dc/dc2/svc/web"], "this CA signs for"),
-        (token, vec!["spiffe://DOMAIN/ns/team/dc/dc1/svc/web"], "cannot sign for the identity"),
-        (ROOT_TOKEN, vec!["spiffe://DOMAIN"], "cannot sign for the identity"),
-        (ROOT_TOKEN, vec!["spiffe://DOMAIN/agent/server/dc/dc1"], "cannot sign for the identity"),
-        (ROOT_TOKEN, vec!["spiffe://DOMAIN/agent/client/dc/dc1/id/a"], "allow_tls"),
+        (
+            token,
+            vec!["spiffe://other.consul/ns/default/dc/dc1/svc/web"],
+            "this CA signs for",
+        ),
+        (
+            token,
+            vec!["spiffe://DOMAIN/ns/default/dc/dc2/svc/web"],
+            "this CA signs for",
+        ),
+        (
+            token,
+            vec!["spiffe://DOMAIN/ns/team/dc/dc1/svc/web"],
+            "cannot sign for the identity",
+        ),
+        (
+            ROOT_TOKEN,
+            vec!["spiffe://DOMAIN"],
+            "cannot sign for the identity",
+        ),
+        (
+            ROOT_TOKEN,
+            vec!["spiffe://DOMAIN/agent/server/dc/dc1"],
+            "cannot sign for the identity",
+        ),
+        (
+            ROOT_TOKEN,
+            vec!["spiffe://DOMAIN/agent/client/dc/dc1/id/a"],
+            "allow_tls",
+        ),
     ] {
         let error = sign(&server, token, &names).await.unwrap_err().to_string();
         assert!(error.contains(why), "{names:?}: {error}");
@@ -72,9 +105,18 @@ async fn a_gateway_gets_its_hosts_without_ports() {
     for entry in [defaults, gateway] {
         server.http("PUT /v1/config", &entry.to_string()).await;
     }
-    let names = [WEB, "*.ingress.dc1.consul.", "api.example:80", "localhost:80"];
+    let names = [
+        WEB,
+        "*.ingress.dc1.consul.",
+        "api.example:80",
+        "localhost:80",
+    ];
     let issued = sign(&server, "", &names).await.unwrap();
-    let lines = issued["CertPEM"].as_str().unwrap().lines().filter(|line| !line.starts_with('-'));
+    let lines = issued["CertPEM"]
+        .as_str()
+        .unwrap()
+        .lines()
+        .filter(|line| !line.starts_with('-'));
     let der = tribune_api::json::decode_base64(&lines.collect::<String>()).unwrap();
     let text = String::from_utf8_lossy(&der);
     assert!(text.contains("api.example") && text.contains("*.ingress.dc1.consul"));
@@ -86,14 +128,40 @@ async fn a_new_key_makes_a_root_and_is_never_returned() {
     let server = TestServer::start("").await;
     let key = KeyPair::generate().unwrap().serialize_pem();
     let sent = json!({ "Provider": "consul", "Config": { "private_key": key }, "State": null });
-    server.call("ConnectCA.ConfigurationSet", &json!({ "Config": sent })).await.unwrap();
+    server
+        .call("ConnectCA.ConfigurationSet", &json!({ "Config": sent }))
+        .await
+        .unwrap();
     let roots = server.call("ConnectCA.Roots", &json!({})).await.unwrap();
-    assert_eq!(roots["Roots"][1]["IntermediateCerts"].as_array().unwrap().len(), 1);
-    let configuration = server.call("ConnectCA.ConfigurationGet", &json!({})).await.unwrap();
-    assert_eq!(configuration["ClusterID"], roots["Roots"][1]["ExternalTrustDomain"]);
+    assert_eq!(
+        roots["Roots"][1]["IntermediateCerts"]
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
+    let configuration = server
+        .call("ConnectCA.ConfigurationGet", &json!({}))
+        .await
+        .unwrap();
+    assert_eq!(
+        configuration["ClusterID"],
+        roots["Roots"][1]["ExternalTrustDomain"]
+    );
     let leaf = sign(&server, "", &[WEB]).await.unwrap();
-    assert_eq!(leaf["CertPEM"].as_str().unwrap().matches("BEGIN CERTIFICATE").count(), 2);
-    assert!(!json!([roots, configuration, leaf]).to_string().contains("PRIVATE KEY"));
+    assert_eq!(
+        leaf["CertPEM"]
+            .as_str()
+            .unwrap()
+            .matches("BEGIN CERTIFICATE")
+            .count(),
+        2
+    );
+    assert!(
+        !json!([roots, configuration, leaf])
+            .to_string()
+            .contains("PRIVATE KEY")
+    );
 }
 
 #[tokio::test]
@@ -103,8 +171,14 @@ async fn certificates_for_agents_wait_for_the_rate_limit() {
     Arc::make_mut(&mut api.config).security.signs_certificates = true;
     server.api = api.into();
     let settings = json!({ "Provider": "consul", "Config": { "CSRMaxPerSecond": 0.1 } });
-    server.http("PUT /v1/connect/ca/configuration", &settings.to_string()).await;
+    server
+        .http("PUT /v1/connect/ca/configuration", &settings.to_string())
+        .await;
     let names = ["spiffe://DOMAIN/agent/client/dc/dc1/id/a"];
     assert_eq!(sign(&server, "", &names).await.unwrap()["Agent"], "a");
-    assert!(timeout(Duration::from_millis(300), sign(&server, "", &names)).await.is_err());
+    assert!(
+        timeout(Duration::from_millis(300), sign(&server, "", &names))
+            .await
+            .is_err()
+    );
 }

@@ -24,7 +24,9 @@ async fn only_an_override_that_changes_the_chain_is_in_its_hash() {
             "OverrideConnectTimeout": timeout_s * 1_000_000_000,
         });
         let reply = server.call("DiscoveryChain.Get", &arguments).await.unwrap();
-        let hash = reply["Chain"]["CustomizationHash"].as_str().unwrap_or_default();
+        let hash = reply["Chain"]["CustomizationHash"]
+            .as_str()
+            .unwrap_or_default();
         assert_eq!(hash, expected, "{arguments}");
     }
 }
@@ -51,5 +53,8 @@ async fn only_other_datacenters_are_behind_a_gateway() {
     let target = |place: &str| &chain["Targets"][format!("db.default.default.{place}")];
     assert_ne!(target("dc1")["MeshGateway"]["Mode"], "remote");
     assert_eq!(target("dc2")["MeshGateway"]["Mode"], "remote");
-    assert_eq!(target("external.east")["Subset"]["Filter"], r#"Service.ID == """#);
+    assert_eq!(
+        target("external.east")["Subset"]["Filter"],
+        r#"Service.ID == """#
+    );
 }

@@ -11,14 +11,20 @@ async fn a_new_service_wakes_a_gateway_with_a_wildcard() {
     let entry = json!({ "Kind": "terminating-gateway", "Name": "out", "Services": services });
     server.http("PUT /v1/config", &entry.to_string()).await;
     let mut arguments = json!({ "ServiceName": "out" });
-    let before = server.call("Catalog.GatewayServices", &arguments).await.unwrap();
+    let before = server
+        .call("Catalog.GatewayServices", &arguments)
+        .await
+        .unwrap();
     assert_eq!(before["Services"][0]["SNI"], "a.example");
 
     let node = r#"{"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "ext"}}"#;
     arguments["MinQueryIndex"] = before["Index"].clone();
     let watch = async {
         loop {
-            let reply = server.call("Catalog.GatewayServices", &arguments).await.unwrap();
+            let reply = server
+                .call("Catalog.GatewayServices", &arguments)
+                .await
+                .unwrap();
             if reply["Services"] != before["Services"] {
                 return reply;
             }
@@ -29,7 +35,10 @@ async fn a_new_service_wakes_a_gateway_with_a_wildcard() {
     assert_eq!(after["Services"][1]["Service"]["Name"], "ext");
 
     let arguments = json!({ "ServiceName": "out" });
-    let dump = server.call("Internal.GatewayServiceDump", &arguments).await.unwrap();
+    let dump = server
+        .call("Internal.GatewayServiceDump", &arguments)
+        .await
+        .unwrap();
     assert!(dump["Dump"][0]["Node"].is_null());
     assert_eq!(dump["Dump"][1]["Node"]["Node"], "n");
 }

@@ -17,7 +17,14 @@ async fn matched(server: &TestServer, arguments: &Value) -> Value {
     let reply = server.call("Intention.Match", arguments).await.unwrap();
     let summary = |row: &Value| json!([row["SourceName"], row["Action"]]);
     let of_list = |list: &Value| list.as_array().into_iter().flatten().map(summary).collect();
-    Value::Array(reply["Matches"].as_array().unwrap().iter().map(of_list).collect())
+    Value::Array(
+        reply["Matches"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(of_list)
+            .collect(),
+    )
 }
 
 #[tokio::test]
@@ -35,14 +42,24 @@ async fn an_intention_is_written_by_its_id_and_needs_a_token() {
         ("Intention.Apply", write("update", &id, "deny", "")),
         ("Intention.Match", match_of("destination", &["db"], "")),
     ] {
-        let error = server.call(method, &arguments).await.unwrap_err().to_string();
+        let error = server
+            .call(method, &arguments)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("Permission denied"), "{method}: {error}");
     }
-    server.call("Intention.Apply", &write("update", &id, "deny", ROOT_TOKEN)).await.unwrap();
+    server
+        .call("Intention.Apply", &write("update", &id, "deny", ROOT_TOKEN))
+        .await
+        .unwrap();
     let by_id = json!({ "IntentionID": id, "Token": ROOT_TOKEN });
     let found = server.call("Intention.Get", &by_id).await.unwrap();
     assert_eq!(found["Intentions"][0]["Action"], "deny");
-    server.call("Intention.Apply", &write("delete", &id, "", ROOT_TOKEN)).await.unwrap();
+    server
+        .call("Intention.Apply", &write("delete", &id, "", ROOT_TOKEN))
+        .await
+        .unwrap();
     let error = server.call("Intention.Get", &by_id).await.unwrap_err();
     assert_eq!(error.to_string(), "Intention not found");
 }
@@ -63,7 +80,10 @@ async fn a_match_allows_nothing_that_an_old_agent_cannot_check() {
         server.http("PUT /v1/config", &entry.to_string()).await;
     }
     let to_db = json!([["api", ""], ["web", "allow"], ["*", "deny"]]);
-    assert_eq!(matched(&server, &match_of("destination", &["db"], "")).await, json!([to_db]));
+    assert_eq!(
+        matched(&server, &match_of("destination", &["db"], "")).await,
+        json!([to_db])
+    );
     let both = match_of("destination", &["other", "db"], "");
     assert_eq!(matched(&server, &both).await, json!([[], to_db]));
     let from_far = match_of("source", &["far"], "");
@@ -80,12 +100,21 @@ async fn restored_defaults_that_an_agent_would_not_enforce_deny_all_callers() {
     let of_db = |field: &str, value: &Value| json!({ "Kind": kind, "Name": "db", field: value });
     let global = |field: &str, value: &Value| json!({ "Kind": "proxy-defaults", field: value });
     for (defaults, expected) in [
-        (of_db("EnvoyExtensions", &extensions), json!([denied, allowed])),
         (
-            of_db("RateLimits", &json!({ "InstanceLevel": { "RequestsPerSecond": 1 } })),
+            of_db("EnvoyExtensions", &extensions),
             json!([denied, allowed]),
         ),
-        (global("EnvoyExtensions", &extensions), json!([denied, denied])),
+        (
+            of_db(
+                "RateLimits",
+                &json!({ "InstanceLevel": { "RequestsPerSecond": 1 } }),
+            ),
+            json!([denied, allowed]),
+        ),
+        (
+            global("EnvoyExtensions", &extensions),
+            json!([denied, denied]),
+        ),
         (
             global("Config", &json!({ "envoy_public_listener_json": "{}" })),
             json!([allowed, allowed]),

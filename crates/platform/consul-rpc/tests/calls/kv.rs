@@ -33,12 +33,27 @@ async fn keys_and_values_need_not_be_text() {
         entries: Vec<Entry>,
     }
     let server = TestServer::start("").await;
-    let (key, value) = (Bytes::from_static(b"a\xff"), Bytes::from_static(b"\x00\xfe"));
-    let dir_ent = Entry { key: key.clone(), value: value.clone() };
-    server.call("KVS.Apply", &Request { op: "set", dir_ent }).await.unwrap();
-    let reply = server.call_encoded("KVS.Get", &BTreeMap::from([("Key", &key)])).await.unwrap();
+    let (key, value) = (
+        Bytes::from_static(b"a\xff"),
+        Bytes::from_static(b"\x00\xfe"),
+    );
+    let dir_ent = Entry {
+        key: key.clone(),
+        value: value.clone(),
+    };
+    server
+        .call("KVS.Apply", &Request { op: "set", dir_ent })
+        .await
+        .unwrap();
+    let reply = server
+        .call_encoded("KVS.Get", &BTreeMap::from([("Key", &key)]))
+        .await
+        .unwrap();
     let found: Found = msgpack::decode(&reply).unwrap();
-    assert_eq!((&found.entries[0].key, &found.entries[0].value), (&key, &value));
+    assert_eq!(
+        (&found.entries[0].key, &found.entries[0].value),
+        (&key, &value)
+    );
 }
 
 #[tokio::test]
@@ -54,9 +69,14 @@ async fn a_blocking_read_returns_the_next_change() {
     let server = TestServer::start("").await;
     let absent = server.call("KVS.Get", &json!({"Key": "a"})).await.unwrap();
     assert_eq!(absent["Entries"], Value::Null);
-    let (watch, write) = (json!({"Key": "a", "MinQueryIndex": absent["Index"]}), set("a", "1"));
-    let (changed, written) =
-        tokio::join!(server.call("KVS.Get", &watch), server.call("KVS.Apply", &write));
+    let (watch, write) = (
+        json!({"Key": "a", "MinQueryIndex": absent["Index"]}),
+        set("a", "1"),
+    );
+    let (changed, written) = tokio::join!(
+        server.call("KVS.Get", &watch),
+        server.call("KVS.Apply", &write)
+    );
     let changed = written.and(changed).unwrap();
     assert_eq!(changed["Entries"][0]["Value"], "1");
     assert!(changed["Index"].as_u64() > absent["Index"].as_u64());
@@ -72,18 +92,37 @@ async fn invalid_and_denied_requests_write_nothing() {
         ("KVS.Apply", set("", "1"), "Must provide key"),
         ("KVS.Apply", set("a", &long), "too large"),
         ("KVS.Apply", set("a/../b", "1"), "disable_kv_key_validation"),
-        ("KVS.Apply", json!({"Op": "get", "DirEnt": {"Key": "a"}}), "unknown KV operation"),
-        ("KVS.Apply", json!({"Op": "set", "DirEnt": {"Key": "a"}}), "Permission denied"),
+        (
+            "KVS.Apply",
+            json!({"Op": "get", "DirEnt": {"Key": "a"}}),
+            "unknown KV operation",
+        ),
+        (
+            "KVS.Apply",
+            json!({"Op": "set", "DirEnt": {"Key": "a"}}),
+            "Permission denied",
+        ),
         ("KVS.Get", json!({"Key": "a"}), "Permission denied"),
         ("Txn.Apply", txn(vec![op(&long)]), "too large"),
         ("Txn.Apply", txn(vec![op("1"); 129]), "too many operations"),
-        ("Txn.Apply", txn(vec![op("1"), json!({"Session": {}})]), "cannot change sessions"),
+        (
+            "Txn.Apply",
+            txn(vec![op("1"), json!({"Session": {}})]),
+            "cannot change sessions",
+        ),
         ("Txn.Read", txn(vec![op("1")]), "read-only"),
-        ("Internal.EventFire", json!({"Name": "deploy"}), "Permission denied"),
+        (
+            "Internal.EventFire",
+            json!({"Name": "deploy"}),
+            "Permission denied",
+        ),
     ] {
         let error = server.call(method, &request).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{method}: {error}");
     }
-    let keys = server.call("KVS.ListKeys", &json!({"Token": ROOT_TOKEN})).await.unwrap();
+    let keys = server
+        .call("KVS.ListKeys", &json!({"Token": ROOT_TOKEN}))
+        .await
+        .unwrap();
     assert_eq!(keys["Keys"], Value::Null);
 }

@@ -10,7 +10,14 @@ use crate::server::TestServer;
 #[tokio::test]
 async fn no_value_in_any_field_stops_the_server() {
     let server = TestServer::start("").await;
-    let odd = [json!(null), json!(-1), json!(u64::MAX), json!("\0/../%"), json!([null]), json!({})];
+    let odd = [
+        json!(null),
+        json!(-1),
+        json!(u64::MAX),
+        json!("\0/../%"),
+        json!([null]),
+        json!({}),
+    ];
     let mut odd = odd.iter().cycle();
     for recording in recordings::all() {
         for pointer in pointers(&recording.arguments, "") {
@@ -37,11 +44,19 @@ fn no_two_methods_have_one_name() {
 
 fn pointers(value: &Value, path: &str) -> Vec<String> {
     let children: Vec<(String, &Value)> = match value {
-        Value::Object(fields) => fields.iter().map(|(name, field)| (name.clone(), field)).collect(),
-        Value::Array(items) => items.first().map(|item| ("0".into(), item)).into_iter().collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| (name.clone(), field))
+            .collect(),
+        Value::Array(items) => items
+            .first()
+            .map(|item| ("0".into(), item))
+            .into_iter()
+            .collect(),
         _ => Vec::new(),
     };
-    let below =
-        children.into_iter().flat_map(|(name, child)| pointers(child, &format!("{path}/{name}")));
+    let below = children
+        .into_iter()
+        .flat_map(|(name, child)| pointers(child, &format!("{path}/{name}")));
     below.chain([path.to_owned()]).collect()
 }

@@ -50,7 +50,9 @@ fn length_in_pieces(bytes: &[u8]) -> Option<usize> {
 
 /// What the decoder accepts is encoded as one whole value, which it accepts again.
 fn check_encoding<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
-    let Ok(value) = decode::<T>(bytes) else { return };
+    let Ok(value) = decode::<T>(bytes) else {
+        return;
+    };
     let encoded = encode(&value).expect("a decoded value has an encoding");
     assert_eq!(split_value(&encoded), Ok((&encoded[..], &[][..])));
     assert_eq!(decode::<T>(&encoded).err(), None);

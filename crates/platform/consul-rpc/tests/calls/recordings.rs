@@ -22,7 +22,9 @@ pub struct Recording {
 
 pub fn all() -> Vec<Recording> {
     let lines = include_str!("../../testdata/consul-1.21.4.jsonl").lines();
-    lines.map(|line| serde_json::from_str(line).unwrap()).collect()
+    lines
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
 }
 
 #[tokio::test]
@@ -32,16 +34,24 @@ async fn recorded_requests_are_understood_and_replies_have_the_recorded_fields()
     // The recorded ids of sessions and queries, and ours.
     let mut ids = BTreeMap::<String, String>::new();
     let mut differences = Vec::new();
-    for Recording { method, arguments, reply: recorded } in all() {
-        let with_ids =
-            ids.iter().fold(arguments.to_string(), |text, (old, new)| text.replace(old, new));
+    for Recording {
+        method,
+        arguments,
+        reply: recorded,
+    } in all()
+    {
+        let with_ids = ids.iter().fold(arguments.to_string(), |text, (old, new)| {
+            text.replace(old, new)
+        });
         match send(&server, &method, serde_json::from_str(&with_ids).unwrap()).await {
             Err(error) => differences.push(format!("{method} fails: {error}")),
             Ok(reply) => {
                 compare(&method, &recorded, &reply, &mut differences);
-                if let (true, Some(old), Some(new)) =
-                    (method.ends_with(".Apply"), recorded.as_str(), reply.as_str())
-                {
+                if let (true, Some(old), Some(new)) = (
+                    method.ends_with(".Apply"),
+                    recorded.as_str(),
+                    reply.as_str(),
+                ) {
                     ids.insert(old.to_owned(), new.to_owned());
                 }
             }
@@ -71,7 +81,15 @@ async fn send(server: &TestServer, method: &str, mut arguments: Value) -> Result
             let event = json!({"ID": "0c42e1c9-2a93-aefc-8b3d-118556ec3e14", "n": "x", "v": 1});
             let payload = RawBytes(&msgpack::encode(&event)?);
             arguments.as_object_mut().unwrap().remove("Payload");
-            return server.call(method, &WithPayload { recorded: arguments, payload }).await;
+            return server
+                .call(
+                    method,
+                    &WithPayload {
+                        recorded: arguments,
+                        payload,
+                    },
+                )
+                .await;
         }
         "ConnectCA.Sign" => arguments["CSR"] = signing_request(server).await.into(),
         "Coordinate.Update" => {
@@ -89,7 +107,11 @@ async fn signing_request(server: &TestServer) -> String {
     let mut params = rcgen::CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.subject_alt_names = vec![rcgen::SanType::URI(uri.try_into().unwrap())];
-    params.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap().pem().unwrap()
+    params
+        .serialize_request(&rcgen::KeyPair::generate().unwrap())
+        .unwrap()
+        .pem()
+        .unwrap()
 }
 
 /// Notes each recorded field that `found` lacks, or has with another type. Go reads nil as the zero

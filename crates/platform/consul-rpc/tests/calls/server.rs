@@ -58,7 +58,10 @@ impl TestServer {
         let telemetry = Telemetry::new(registry.clone(), &config.telemetry, "machine");
         let parts = AgentParts {
             membership: Membership::new(identity.node_id.to_string(), pool, Arc::default()),
-            security: Security { access: access.clone(), ..Security::default() },
+            security: Security {
+                access: access.clone(),
+                ..Security::default()
+            },
             monitoring: Monitoring::new(log, telemetry),
             lifecycle: Lifecycle::new(mpsc::channel(1).0),
             long_work: LongWork(Handle::current()),
@@ -70,8 +73,18 @@ impl TestServer {
         while server.view().system().level < LEVEL_MAX {
             tokio::task::yield_now().await;
         }
-        let api = Arc::new(Api::new(ROUTES, config, Arc::new(server.clone()), None, parts));
-        TestServer { api, server, control: Some(control) }
+        let api = Arc::new(Api::new(
+            ROUTES,
+            config,
+            Arc::new(server.clone()),
+            None,
+            parts,
+        ));
+        TestServer {
+            api,
+            server,
+            control: Some(control),
+        }
     }
 
     /// With access control that denies by default. The server's own default token is
@@ -81,7 +94,12 @@ impl TestServer {
         let hcl =
             format!(r#"acl {{ enabled = true default_policy = "deny" tokens {{ {tokens} }} }}"#);
         let test = TestServer::start(&hcl).await;
-        while test.server.rights(Caller::from(ROOT_TOKEN), Consistency::Default).await.is_err() {
+        while test
+            .server
+            .rights(Caller::from(ROOT_TOKEN), Consistency::Default)
+            .await
+            .is_err()
+        {
             tokio::task::yield_now().await;
         }
         test
@@ -89,7 +107,9 @@ impl TestServer {
 
     /// Calls a method. The arguments are usually `&json!({..})`.
     pub async fn call(&self, method: &str, arguments: &impl Serialize) -> Result<Value, RpcError> {
-        self.call_encoded(method, arguments).await.map(|reply| to_json(&mut &reply[..]))
+        self.call_encoded(method, arguments)
+            .await
+            .map(|reply| to_json(&mut &reply[..]))
     }
 
     /// The same with the bytes of the reply, for `msgpack::decode`.
@@ -98,13 +118,18 @@ impl TestServer {
         method: &str,
         arguments: &impl Serialize,
     ) -> Result<Vec<u8>, RpcError> {
-        self.reply(method, arguments).await.map(|reply| [&reply.start[..], &reply.rest].concat())
+        self.reply(method, arguments)
+            .await
+            .map(|reply| [&reply.start[..], &reply.rest].concat())
     }
 
     /// The same with the reply as the port gets it.
     pub async fn reply(&self, method: &str, arguments: &impl Serialize) -> Result<Reply, RpcError> {
         let address = ([127, 0, 0, 4], 40_000).into();
-        let peer = Arc::new(Peer { address, purpose: Purpose::Requests });
+        let peer = Arc::new(Peer {
+            address,
+            purpose: Purpose::Requests,
+        });
         let arguments = msgpack::encode(arguments).unwrap();
         let request = Request::new(method, arguments, &peer)?;
         request.answer(self.api.clone(), &peer).await
@@ -117,7 +142,11 @@ impl TestServer {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let call = Call::in_process(method.parse().unwrap(), query, Bytes::from(body.to_owned()));
         let reply = tribune_http_api::answer(&self.api, path, call).await;
-        assert!(reply.status.is_success(), "{request}: {}", String::from_utf8_lossy(&reply.body));
+        assert!(
+            reply.status.is_success(),
+            "{request}: {}",
+            String::from_utf8_lossy(&reply.body)
+        );
         serde_json::from_slice(&reply.body).unwrap_or_default()
     }
 }
@@ -125,7 +154,11 @@ impl TestServer {
 impl Drop for TestServer {
     fn drop(&mut self) {
         // The first poll tells the threads to end.
-        drop(self.control.take().map(|control| control.stop().now_or_never()));
+        drop(
+            self.control
+                .take()
+                .map(|control| control.stop().now_or_never()),
+        );
     }
 }
 
@@ -135,7 +168,10 @@ fn server_config(
     access: &AgentAccess,
     metrics: Registry,
 ) -> ServerConfig {
-    let lifetimes = Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl };
+    let lifetimes = Lifetimes {
+        root: config.ca.root_ttl,
+        leaf: config.ca.leaf_ttl,
+    };
     let mesh = MeshState::new(MeshSettings {
         is_enabled: config.security.connect_enabled,
         denies_by_default: config.security.acl_enabled
@@ -147,7 +183,11 @@ fn server_config(
     let cluster_id = identity.node_id;
     let root = built_in::new_root(cluster_id, config.ca.root_ttl).unwrap();
     ServerConfig {
-        calls: CallSettings { mesh: mesh.into(), lifetimes, ..CallSettings::default() },
+        calls: CallSettings {
+            mesh: mesh.into(),
+            lifetimes,
+            ..CallSettings::default()
+        },
         own: self_registration::own_registration(config, &identity),
         identity,
         rpc_address: "127.0.0.1:8300".into(),
@@ -163,7 +203,10 @@ fn server_config(
         remembered_cluster: None,
         raft_multiplier: 1,
         acl: access.resolver.clone(),
-        new_cluster: NewCluster { first: Some((cluster_id, root)), ..NewCluster::default() },
+        new_cluster: NewCluster {
+            first: Some((cluster_id, root)),
+            ..NewCluster::default()
+        },
         snapshot_entries: u64::MAX,
         leader_wait: Duration::from_secs(7),
         metrics,

@@ -33,7 +33,13 @@ pub(super) struct Decoder<'de> {
 
 impl<'de> Decoder<'de> {
     pub fn new(input: &'de [u8]) -> Decoder<'de> {
-        Decoder { input, depth: 0, items_bytes: 0, wants_time: false, skips_zeros: false }
+        Decoder {
+            input,
+            depth: 0,
+            items_bytes: 0,
+            wants_time: false,
+            skips_zeros: false,
+        }
     }
 
     /// # Errors
@@ -59,7 +65,9 @@ impl<'de> Decoder<'de> {
     /// Reads the value of a field if that keeps its default.
     #[inline]
     fn takes_default(&mut self) -> bool {
-        let Some((first, rest)) = self.input.split_first() else { return false };
+        let Some((first, rest)) = self.input.split_first() else {
+            return false;
+        };
         let is_default = match Marker::from_u8(*first) {
             Marker::Null => true,
             Marker::False | Marker::FixPos(0) | Marker::FixStr(0) => self.skips_zeros,
@@ -116,7 +124,10 @@ impl<'de> Decoder<'de> {
             return Err(CodecError::TooDeep);
         }
         self.depth += 1;
-        Ok(Items { decoder: self, left })
+        Ok(Items {
+            decoder: self,
+            left,
+        })
     }
 
     fn enter_map(&mut self, wanted: &dyn de::Expected) -> Result<Items<'_, 'de>, CodecError> {
@@ -133,7 +144,11 @@ impl<'de> Decoder<'de> {
         names: &'static [&'static str],
         wanted: &dyn de::Expected,
     ) -> Result<Fields<'_, 'de>, CodecError> {
-        Ok(Fields { pairs: self.enter_map(wanted)?, names, is_variables: name == "Variables" })
+        Ok(Fields {
+            pairs: self.enter_map(wanted)?,
+            names,
+            is_variables: name == "Variables",
+        })
     }
 
     /// Reads the value of a pair.
@@ -146,7 +161,11 @@ impl<'de> Decoder<'de> {
 
     fn count_item(&mut self, bytes: usize) -> Result<(), CodecError> {
         self.items_bytes += bytes;
-        if self.items_bytes > ITEMS_BYTES_MAX { Err(CodecError::TooManyItems) } else { Ok(()) }
+        if self.items_bytes > ITEMS_BYTES_MAX {
+            Err(CodecError::TooManyItems)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -189,7 +208,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
         let bytes = self.string(&visitor)?;
-        match self.wants_time.then(|| GoTime::from_binary(bytes)).flatten() {
+        match self
+            .wants_time
+            .then(|| GoTime::from_binary(bytes))
+            .flatten()
+        {
             Some(time) => visitor.visit_str(&time.to_string()),
             None => visitor.visit_str(&String::from_utf8_lossy(bytes)),
         }
@@ -213,7 +236,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        if self.takes_nil() { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.takes_nil() {
+            visitor.visit_none()
+        } else {
+            visitor.visit_some(self)
+        }
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
@@ -303,7 +330,9 @@ impl Items<'_, '_> {
         self.decoder.depth -= 1;
         match self.left {
             0 => Ok(()),
-            left => Err(CodecError::Invalid(format!("a list has {left} items too many"))),
+            left => Err(CodecError::Invalid(format!(
+                "a list has {left} items too many"
+            ))),
         }
     }
 }
@@ -368,7 +397,10 @@ impl Fields<'_, '_> {
             let known = if self.is_variables {
                 (sent == b"Name").then_some("name")
             } else {
-                self.names.iter().find(|name| name.as_bytes() == sent).copied()
+                self.names
+                    .iter()
+                    .find(|name| name.as_bytes() == sent)
+                    .copied()
             };
             match known {
                 None => decoder.skip()?,
@@ -386,7 +418,9 @@ impl<'de> de::MapAccess<'de> for Fields<'_, 'de> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, CodecError> {
-        let Some(name) = self.advance()? else { return Ok(None) };
+        let Some(name) = self.advance()? else {
+            return Ok(None);
+        };
         let key = seed.deserialize(StrDeserializer::<CodecError>::new(name))?;
         Ok(Some(key))
     }

@@ -22,7 +22,10 @@ pub(super) struct Encoder<'a> {
 
 impl<'a> Encoder<'a> {
     pub fn new(out: &'a mut Vec<u8>) -> Encoder<'a> {
-        Encoder { out, is_base64: false }
+        Encoder {
+            out,
+            is_base64: false,
+        }
     }
 
     /// Consul's decoder knows only the string types, also for bytes.
@@ -41,7 +44,12 @@ impl<'a> Encoder<'a> {
     /// Begins a list or a map with four bytes for its length, which is known only at its end.
     fn begin(self, marker: Marker) -> Compound<'a> {
         self.out.extend_from_slice(&[marker.to_u8(), 0, 0, 0, 0]);
-        Compound { items_at: self.out.len(), length: 0, is_variables: false, encoder: self }
+        Compound {
+            items_at: self.out.len(),
+            length: 0,
+            is_variables: false,
+            encoder: self,
+        }
     }
 }
 
@@ -88,14 +96,23 @@ impl<'a> Serializer for Encoder<'a> {
         if is_same_type::<T, GoDuration>() {
             self.serialize_i64(text.parse::<GoDuration>().map_err(CodecError::custom)?.0)
         } else if is_same_type::<T, GoTime>() {
-            self.string(&text.parse::<GoTime>().map_err(CodecError::custom)?.to_binary())
+            self.string(
+                &text
+                    .parse::<GoTime>()
+                    .map_err(CodecError::custom)?
+                    .to_binary(),
+            )
         } else {
             self.string(text.as_bytes())
         }
     }
 
     fn serialize_bytes(mut self, bytes: &[u8]) -> Result<(), CodecError> {
-        if bytes.is_empty() { self.serialize_none() } else { self.string(bytes) }
+        if bytes.is_empty() {
+            self.serialize_none()
+        } else {
+            self.string(bytes)
+        }
     }
 
     fn serialize_none(self) -> Result<(), CodecError> {
@@ -128,7 +145,10 @@ impl<'a> Serializer for Encoder<'a> {
         name: &'static str,
         value: &T,
     ) -> Result<(), CodecError> {
-        value.serialize(Encoder { out: self.out, is_base64: name == "Base64" })
+        value.serialize(Encoder {
+            out: self.out,
+            is_base64: name == "Base64",
+        })
     }
 
     fn collect_seq<I>(self, items: I) -> Result<(), CodecError>
@@ -252,7 +272,11 @@ impl Compound<'_> {
     }
 
     fn finish(self) -> Result<(), CodecError> {
-        let head = self.encoder.out.get_mut(..self.items_at).and_then(<[u8]>::last_chunk_mut);
+        let head = self
+            .encoder
+            .out
+            .get_mut(..self.items_at)
+            .and_then(<[u8]>::last_chunk_mut);
         *head.ok_or(CodecError::Truncated)? = self.length.to_be_bytes();
         Ok(())
     }

@@ -99,7 +99,11 @@ impl serde::de::Error for CodecError {
     /// Does not quote a string, which may be long or secret.
     fn invalid_type(found: serde::de::Unexpected<'_>, wanted: &dyn serde::de::Expected) -> Self {
         let is_string = matches!(found, serde::de::Unexpected::Str(_));
-        let found = if is_string { "a string".to_owned() } else { found.to_string() };
+        let found = if is_string {
+            "a string".to_owned()
+        } else {
+            found.to_string()
+        };
         CodecError::Invalid(format!("expected {wanted}, but found {found}"))
     }
 }

@@ -43,7 +43,10 @@ pub struct Scanner {
 
 impl Default for Scanner {
     fn default() -> Scanner {
-        Scanner { offset: 0, values_left: 1 }
+        Scanner {
+            offset: 0,
+            values_left: 1,
+        }
     }
 }
 
@@ -97,7 +100,9 @@ pub fn split_value(input: &[u8]) -> Result<(&[u8], &[u8]), CodecError> {
         Some(length) => Some(length),
         None => Scanner::default().advance(input)?,
     };
-    length.and_then(|length| input.split_at_checked(length)).ok_or(CodecError::Truncated)
+    length
+        .and_then(|length| input.split_at_checked(length))
+        .ok_or(CodecError::Truncated)
 }
 
 /// The length of a value, if its first byte tells it. That holds for most of a call: the names of

@@ -52,7 +52,12 @@ impl Kubernetes {
         kubeconfig: Option<&str>,
         log: KubeconfigLog,
     ) -> Result<Kubernetes, KubernetesError> {
-        let Context { cluster, user, namespace, warnings } = Context::load(kubeconfig)?;
+        let Context {
+            cluster,
+            user,
+            namespace,
+            warnings,
+        } = Context::load(kubeconfig)?;
         Ok(Kubernetes {
             cluster,
             authenticator: Authenticator::new(user, log.clone()),
@@ -65,7 +70,8 @@ impl Kubernetes {
     /// For a caller whose user has chosen no namespace, and so may expect that of the context.
     pub fn warn_about_context_namespace(&self) {
         if !["", "default"].contains(&self.context_namespace.as_str()) {
-            self.log.warn(&Warning::NamespaceIgnored(self.context_namespace.clone()));
+            self.log
+                .warn(&Warning::NamespaceIgnored(self.context_namespace.clone()));
         }
     }
 
@@ -78,11 +84,15 @@ impl Kubernetes {
         selection: Selection<'_>,
         mut on_object: impl FnMut(T) + Send,
     ) -> Result<String, KubernetesError> {
-        self.warnings.iter().for_each(|warning| self.log.warn(warning));
+        self.warnings
+            .iter()
+            .for_each(|warning| self.log.warn(warning));
         let mut next_page = String::new();
         for _ in 0..PAGES_MAX {
             let parameters = [("limit", PAGE_ITEMS), ("continue", &next_page)];
-            let exchange = self.open(&selection.target(T::RESOURCE, &parameters)).await?;
+            let exchange = self
+                .open(&selection.target(T::RESOURCE, &parameters))
+                .await?;
             let page: Page<T> = json::decode(&request::read_body(exchange).await?)?;
             // Otherwise any JSON would be an empty list, and the sync would remove everything.
             if !page.kind.ends_with("List") {
@@ -110,7 +120,10 @@ impl Kubernetes {
             ("resourceVersion", resource_version),
             ("timeoutSeconds", &seconds),
         ];
-        Ok(Watch(self.open(&selection.target(T::RESOURCE, &parameters)).await?))
+        Ok(Watch(
+            self.open(&selection.target(T::RESOURCE, &parameters))
+                .await?,
+        ))
     }
 
     async fn open(&self, target: &str) -> Result<Exchange, KubernetesError> {
@@ -143,8 +156,9 @@ impl Watch {
         let deadline = Instant::now() + WATCH_TIME_MAX;
         let body = self.0.response.body_mut();
         let mut buffer = LineBuffer::default();
-        while let Some(frame) =
-            timeout_at(deadline, body.frame()).await.map_err(ResponseError::Timeout)?
+        while let Some(frame) = timeout_at(deadline, body.frame())
+            .await
+            .map_err(ResponseError::Timeout)?
         {
             let frame = frame.map_err(|error| ResponseError::Connection(error.into()))?;
             for line in buffer.push(&frame.into_data().unwrap_or_default()) {

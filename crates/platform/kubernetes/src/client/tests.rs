@@ -58,15 +58,24 @@ async fn a_list_follows_its_pages() {
             "items": [{"metadata": {"name": "web-0"}}]}"#),
     ])
     .await;
-    let selection = Selection { namespace: "shop", label_selector: "app=web", field_selector: "" };
+    let selection = Selection {
+        namespace: "shop",
+        label_selector: "app=web",
+        field_selector: "",
+    };
     let mut names = Vec::new();
-    let version = kubernetes.list(selection, |pod: Pod| names.push(pod.metadata.name)).await;
+    let version = kubernetes
+        .list(selection, |pod: Pod| names.push(pod.metadata.name))
+        .await;
     assert_eq!(version.unwrap(), "7");
     assert_eq!(names, ["web-0"]);
     let second = &server.join_all().await[0][1];
     let target = "/api/v1/namespaces/shop/pods?limit=500&continue=a%2B%3D&labelSelector=app%3Dweb";
     assert!(second.starts_with(&format!("GET {target} ")), "{second}");
-    assert!(second.contains("authorization: Bearer secret\r\n"), "{second}");
+    assert!(
+        second.contains("authorization: Bearer secret\r\n"),
+        "{second}"
+    );
 }
 
 #[tokio::test]
@@ -74,7 +83,10 @@ async fn a_request_impersonates_and_takes_the_proxy_even_to_this_machine() {
     let cluster = "server: 'http://127.0.0.1:1', proxy-url: 'http://a:b@ADDRESS'";
     let user = "as: ann, as-uid: 7, as-groups: [dev, ops], as-user-extra: {a.test/b: [c]}";
     let (kubernetes, server) = scripted_with(cluster, user, &[&ok(r#"{"kind": "List"}"#)]).await;
-    kubernetes.list(Selection::default(), drop::<Pod>).await.unwrap();
+    kubernetes
+        .list(Selection::default(), drop::<Pod>)
+        .await
+        .unwrap();
     let request = &server.join_all().await[0][0];
     for line in [
         "GET http://127.0.0.1:1/api/v1/pods?limit=500 HTTP/1.1",
@@ -85,7 +97,10 @@ async fn a_request_impersonates_and_takes_the_proxy_even_to_this_machine() {
         "impersonate-group: ops",
         "impersonate-extra-a.test%2fb: c",
     ] {
-        assert!(request.lines().any(|sent| sent == line), "{line} in {request}");
+        assert!(
+            request.lines().any(|sent| sent == line),
+            "{line} in {request}"
+        );
     }
 }
 
@@ -97,18 +112,30 @@ async fn a_server_without_tls_needs_no_plugin_and_each_warning_is_logged_once() 
     let (kubernetes, _server) =
         scripted_with("server: 'http://ADDRESS'", user, &[&*empty; 3]).await;
     for namespace in ["shop", "", "default"] {
-        let selection = Selection { namespace, ..Selection::default() };
+        let selection = Selection {
+            namespace,
+            ..Selection::default()
+        };
         kubernetes.list(selection, drop::<Pod>).await.unwrap();
     }
-    assert_eq!((log.with("./absent").len(), log.with("misspelt").len()), (1, 1));
+    assert_eq!(
+        (log.with("./absent").len(), log.with("misspelt").len()),
+        (1, 1)
+    );
 }
 
 #[tokio::test]
 async fn other_json_is_not_an_empty_list() {
     for body in ["{}", "null", r#"{"kind": "Status"}"#] {
         let (kubernetes, _server) = scripted(&[&ok(body)]).await;
-        let error = kubernetes.list(Selection::default(), drop::<Pod>).await.unwrap_err();
-        assert!(matches!(error, KubernetesError::Unreachable(ResponseError::NotAList)), "{body}");
+        let error = kubernetes
+            .list(Selection::default(), drop::<Pod>)
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(error, KubernetesError::Unreachable(ResponseError::NotAList)),
+            "{body}"
+        );
     }
 }
 
@@ -119,10 +146,19 @@ async fn a_refusal_has_the_message_and_the_pause_of_the_server() {
         "429 Too Many Requests\r\nretry-after: 3\r\n\r\nslow down",
     ])
     .await;
-    let denied = kubernetes.list(Selection::default(), drop::<Pod>).await.unwrap_err();
-    assert_eq!(denied.to_string(), "Kubernetes' API server answered 403: cannot list resource");
+    let denied = kubernetes
+        .list(Selection::default(), drop::<Pod>)
+        .await
+        .unwrap_err();
+    assert_eq!(
+        denied.to_string(),
+        "Kubernetes' API server answered 403: cannot list resource"
+    );
     assert!(denied.is_mistake());
-    let throttled = kubernetes.list(Selection::default(), drop::<Pod>).await.unwrap_err();
+    let throttled = kubernetes
+        .list(Selection::default(), drop::<Pod>)
+        .await
+        .unwrap_err();
     assert_eq!(throttled.retry_after(), Duration::from_secs(3));
     assert!(!throttled.is_mistake());
 }
@@ -136,7 +172,10 @@ async fn a_watch_passes_on_the_events_before_an_error() {
         "\n",
     );
     let (kubernetes, server) = scripted(&[&ok(events)]).await;
-    let watch = kubernetes.watch::<Service>(Selection::default(), "7").await.unwrap();
+    let watch = kubernetes
+        .watch::<Service>(Selection::default(), "7")
+        .await
+        .unwrap();
     let mut versions = Vec::new();
     let on_event = |event: Event<Service>| versions.push(event.resource_version().to_owned());
     assert!(watch.read(on_event).await.unwrap_err().is_expired());
@@ -150,7 +189,10 @@ async fn a_watch_passes_on_the_events_before_an_error() {
 async fn a_server_without_tls_gets_no_password() {
     let (cluster, user) = ("server: 'http://ADDRESS'", "username: a, password: b");
     let (kubernetes, server) = scripted_with(cluster, user, &[&ok(r#"{"kind": "List"}"#)]).await;
-    kubernetes.list(Selection::default(), drop::<Pod>).await.unwrap();
+    kubernetes
+        .list(Selection::default(), drop::<Pod>)
+        .await
+        .unwrap();
     let request = &server.join_all().await[0][0];
     assert!(!request.contains("authorization"), "{request}");
 }

@@ -49,15 +49,26 @@ impl Cluster {
     fn warn(&self, warnings: &mut Vec<Warning>) {
         match self.server.split_once("://") {
             None => warnings.push(Warning::NoScheme),
-            Some((_, rest)) if rest.split('/').next().is_some_and(|host| host.contains('@')) => {
+            Some((_, rest))
+                if rest
+                    .split('/')
+                    .next()
+                    .is_some_and(|host| host.contains('@')) =>
+            {
                 let because = "credentials belong in username and password";
-                warnings.push(Warning::Ignored { key: "the user in the URL of server", because });
+                warnings.push(Warning::Ignored {
+                    key: "the user in the URL of server",
+                    because,
+                });
             }
             Some(_) => {}
         }
         if self.skips_tls_verify && self.ca.is_given() {
             let because = "insecure-skip-tls-verify is true";
-            warnings.push(Warning::Ignored { key: "certificate-authority", because });
+            warnings.push(Warning::Ignored {
+                key: "certificate-authority",
+                because,
+            });
         }
     }
 }
@@ -92,9 +103,15 @@ impl ClusterSection {
             return Err(ConfigError::ProxyUrl);
         }
         warnings.extend(self.other_keys.warnings("the cluster"));
-        warnings.extend(self.insecure_skip_tls_verify.warning("insecure-skip-tls-verify"));
+        warnings.extend(
+            self.insecure_skip_tls_verify
+                .warning("insecure-skip-tls-verify"),
+        );
         warnings.extend(self.disable_compression.warning("disable-compression"));
-        let for_plugin = self.extensions.into_iter().find(|entry| entry.name == PLUGIN_EXTENSION);
+        let for_plugin = self
+            .extensions
+            .into_iter()
+            .find(|entry| entry.name == PLUGIN_EXTENSION);
         let ca_file = Content::file(directory, &self.certificate_authority);
         let cluster = Cluster {
             server: self.server,
@@ -123,5 +140,6 @@ struct NamedExtension {
 }
 
 fn scheme(url: &str) -> Option<String> {
-    url.split_once("://").map(|(scheme, _)| scheme.to_lowercase())
+    url.split_once("://")
+        .map(|(scheme, _)| scheme.to_lowercase())
 }

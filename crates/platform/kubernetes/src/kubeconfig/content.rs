@@ -23,7 +23,11 @@ pub(crate) enum Content {
 impl Content {
     /// Missing if the path is empty.
     pub(super) fn file(directory: &Path, path: &str) -> Content {
-        if path.is_empty() { Content::Missing } else { Content::File(directory.join(path)) }
+        if path.is_empty() {
+            Content::Missing
+        } else {
+            Content::File(directory.join(path))
+        }
     }
 
     /// Replaces the file that `key` names with the value of `KEY-data`, unless that is empty.
@@ -37,7 +41,10 @@ impl Content {
             return self;
         }
         if self.is_given() {
-            warnings.push(Warning::Ignored { key, because: "the same key with -data is set" });
+            warnings.push(Warning::Ignored {
+                key,
+                because: "the same key with -data is set",
+            });
         }
         Content::Base64 { key, data }
     }
@@ -52,7 +59,9 @@ impl Content {
             Content::Missing => Ok(String::new()),
             Content::File(path) => read_text(path).map_err(ConfigError::Unreadable),
             Content::Base64 { key, data } => {
-                let bytes = BASE64_STANDARD.decode(data.replace(char::is_whitespace, "")).ok();
+                let bytes = BASE64_STANDARD
+                    .decode(data.replace(char::is_whitespace, ""))
+                    .ok();
                 let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
                 text.ok_or(ConfigError::NotBase64 { key })
             }

@@ -33,7 +33,12 @@ impl Kubeconfig {
         let (tree, mut warnings) = (yaml::parse_without_empty_fields(text)?, Vec::new());
         let mut file: Kubeconfig = lenient::decode(path, "the file", tree, &mut warnings)?;
         file.warnings = warnings;
-        for entry in file.contexts.iter_mut().chain(&mut file.clusters).chain(&mut file.users) {
+        for entry in file
+            .contexts
+            .iter_mut()
+            .chain(&mut file.clusters)
+            .chain(&mut file.users)
+        {
             entry.path = path.to_owned();
         }
         Ok(file)
@@ -80,12 +85,20 @@ impl Kubeconfig {
         if !cluster.uses_tls() && !user.username.is_empty() {
             user.username.clear();
             let because = "server starts with http://";
-            warnings.push(Warning::Ignored { key: "password", because });
+            warnings.push(Warning::Ignored {
+                key: "password",
+                because,
+            });
         }
         if !cluster.uses_tls() && user.has_credentials() {
             warnings.push(Warning::CredentialsWithoutTls);
         }
-        Ok(Context { cluster, user, namespace: context.namespace, warnings })
+        Ok(Context {
+            cluster,
+            user,
+            namespace: context.namespace,
+            warnings,
+        })
     }
 }
 
@@ -127,5 +140,8 @@ fn load_user(
 
 fn find(entries: Vec<Entry>, kind: &'static str, name: &str) -> Result<Entry, ConfigError> {
     let found = entries.into_iter().find(|entry| entry.name == name);
-    found.ok_or_else(|| ConfigError::NoEntry { kind, name: name.to_owned() })
+    found.ok_or_else(|| ConfigError::NoEntry {
+        kind,
+        name: name.to_owned(),
+    })
 }

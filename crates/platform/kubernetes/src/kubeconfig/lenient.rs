@@ -23,8 +23,10 @@ pub(super) fn decode<T: DeserializeOwned + Default>(
     if !prune(&mut tree, name, &fits, warnings) {
         return Ok(T::default());
     }
-    decode::from_value(tree, Unknown::Ignore)
-        .map_err(|why| ConfigError::WrongType { path: path.to_owned(), why })
+    decode::from_value(tree, Unknown::Ignore).map_err(|why| ConfigError::WrongType {
+        path: path.to_owned(),
+        why,
+    })
 }
 
 /// Removes what does not fit from a list or a map. False if `node` itself has the wrong type.

@@ -53,8 +53,14 @@ impl Context {
     }
 
     fn of_list(list: String) -> Result<Context, ConfigError> {
-        let paths: Vec<PathBuf> = env::split_paths(&list).filter(|path| path.exists()).collect();
-        if paths.is_empty() { Err(ConfigError::NoFile(list)) } else { Context::of_files(&paths) }
+        let paths: Vec<PathBuf> = env::split_paths(&list)
+            .filter(|path| path.exists())
+            .collect();
+        if paths.is_empty() {
+            Err(ConfigError::NoFile(list))
+        } else {
+            Context::of_files(&paths)
+        }
     }
 
     fn of_files(paths: &[PathBuf]) -> Result<Context, ConfigError> {
@@ -69,12 +75,23 @@ impl Context {
     fn of_pod() -> Option<Context> {
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let port = variable("KUBERNETES_SERVICE_PORT")?;
-        let host = if host.contains(':') { format!("[{host}]") } else { host };
+        let host = if host.contains(':') {
+            format!("[{host}]")
+        } else {
+            host
+        };
         let file = |name| Content::File(Path::new(SERVICE_ACCOUNT).join(name));
         let server = format!("https://{host}:{port}");
         Some(Context {
-            cluster: Cluster { server, ca: file("ca.crt"), ..Cluster::default() },
-            user: User { token_file: file("token"), ..User::default() },
+            cluster: Cluster {
+                server,
+                ca: file("ca.crt"),
+                ..Cluster::default()
+            },
+            user: User {
+                token_file: file("token"),
+                ..User::default()
+            },
             ..Context::default()
         })
     }
@@ -88,7 +105,10 @@ fn fall_back(
     match (of_files, of_pod) {
         (Err(why @ (ConfigError::NoFile(_) | ConfigError::NoCurrentContext)), Some(context)) => {
             let warnings = vec![Warning::ServiceAccountInstead(why.to_string())];
-            Ok(Context { warnings, ..context })
+            Ok(Context {
+                warnings,
+                ..context
+            })
         }
         (of_files, _) => of_files,
     }

@@ -72,11 +72,19 @@ fn the_current_context_is_read_in_any_encoding_and_with_any_line_ends() {
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in [KUBECONFIG.as_bytes(), windows.as_bytes(), &utf16] {
         let (context, root) = load(&[content]);
-        let Context { cluster, user, warnings, .. } = context.unwrap();
+        let Context {
+            cluster,
+            user,
+            warnings,
+            ..
+        } = context.unwrap();
         assert_eq!(cluster.server, "https://main.test");
         assert_eq!(cluster.tls_server_name, "api");
         assert_eq!(cluster.ca.read().unwrap(), "ca 0");
-        assert_eq!(cluster.plugin_config, serde_json::json!({ "audience": "shop" }));
+        assert_eq!(
+            cluster.plugin_config,
+            serde_json::json!({ "audience": "shop" })
+        );
         assert!(!cluster.skips_tls_verify);
         assert!(warnings.is_empty(), "{warnings:?}");
         let plugin = user.plugin.unwrap();
@@ -99,20 +107,34 @@ fn the_first_file_with_a_value_or_a_name_decides() {
 #[test]
 fn inline_data_wins_over_a_file() {
     let cluster = "server: s, certificate-authority: absent, certificate-authority-data: 'YW Jj'";
-    let context = with_sections(cluster, "exec: {}, auth-provider: null, client-key-data: '?'");
+    let context = with_sections(
+        cluster,
+        "exec: {}, auth-provider: null, client-key-data: '?'",
+    );
     let Context { cluster, user, .. } = context.unwrap();
     assert_eq!(cluster.ca.read().unwrap(), "abc");
     assert!(user.plugin.is_none());
-    assert_eq!(user.key.read().unwrap_err().to_string(), "client-key-data is not base64 of PEM");
+    assert_eq!(
+        user.key.read().unwrap_err().to_string(),
+        "client-key-data is not base64 of PEM"
+    );
 }
 
 #[test]
 fn only_a_true_boolean_turns_off_verification() {
-    for (value, expected) in
-        [("true", true), ("True", true), ("yes", true), ("false", false), ("maybe", false)]
-    {
+    for (value, expected) in [
+        ("true", true),
+        ("True", true),
+        ("yes", true),
+        ("false", false),
+        ("maybe", false),
+    ] {
         let context = with_sections(&format!("server: s, insecure-skip-tls-verify: {value}"), "");
-        assert_eq!(context.unwrap().cluster.skips_tls_verify, expected, "{value}");
+        assert_eq!(
+            context.unwrap().cluster.skips_tls_verify,
+            expected,
+            "{value}"
+        );
     }
 }
 
@@ -121,17 +143,38 @@ fn mistakes_are_named_without_a_secret() {
     let of_text = |text: &str| load(&[text.as_bytes()]).0;
     for (result, expected) in [
         (of_text(""), "it has no current-context"),
-        (of_text("current-context: a"), "it has no context named \"a\""),
+        (
+            of_text("current-context: a"),
+            "it has no context named \"a\"",
+        ),
         (of_text("a: 1\nb: c: secret"), "at line 2"),
-        (of_text(&KUBECONFIG.replace("name: 42", "name: 43")), "it has no user named \"42\""),
+        (
+            of_text(&KUBECONFIG.replace("name: 42", "name: 43")),
+            "it has no user named \"42\"",
+        ),
         (with_sections("", ""), "its cluster has no server"),
-        (with_sections("server: s, proxy-url: secret", ""), "proxy-url must start with"),
-        (with_sections("server: s", "auth-provider: {name: gcp}"), "auth-provider is not"),
-        (with_sections("server: s", "as: [secret]"), "has the wrong type"),
-        (with_sections("server: s, proxy-url: [secret]", ""), "has the wrong type"),
+        (
+            with_sections("server: s, proxy-url: secret", ""),
+            "proxy-url must start with",
+        ),
+        (
+            with_sections("server: s", "auth-provider: {name: gcp}"),
+            "auth-provider is not",
+        ),
+        (
+            with_sections("server: s", "as: [secret]"),
+            "has the wrong type",
+        ),
+        (
+            with_sections("server: s, proxy-url: [secret]", ""),
+            "has the wrong type",
+        ),
     ] {
         let message = result.err().unwrap().to_string();
-        assert!(message.contains(expected) && !message.contains("secret"), "{message}");
+        assert!(
+            message.contains(expected) && !message.contains("secret"),
+            "{message}"
+        );
     }
 }
 
@@ -152,16 +195,31 @@ async fn credentials_are_tried_in_the_order_of_kubectl() {
     for (user, authorization, identity) in [
         (format!("token: t, {plugin}"), "Bearer t", ""),
         (format!("{certificate}, {plugin}"), "", "a\nb"),
-        (format!("username: a, password: b, {plugin}"), "Basic YTpi", ""),
+        (
+            format!("username: a, password: b, {plugin}"),
+            "Basic YTpi",
+            "",
+        ),
         (format!("tokenFile: absent, {plugin}"), "Bearer plugin", ""),
-        (format!("token: t, tokenFile: absent, {certificate}"), "Bearer t", "a\nb"),
-        (format!("token: t, username: a, client-key: absent, {oidc}"), "Bearer t", ""),
+        (
+            format!("token: t, tokenFile: absent, {certificate}"),
+            "Bearer t",
+            "a\nb",
+        ),
+        (
+            format!("token: t, username: a, client-key: absent, {oidc}"),
+            "Bearer t",
+            "",
+        ),
         (oidc.to_owned(), "Bearer id", ""),
     ] {
         let context = with_sections("server: s", &user).unwrap();
         let authenticator = Authenticator::new(context.user, KubeconfigLog::default());
         let login = authenticator.login(&context.cluster).await.unwrap();
-        assert_eq!((&*login.authorization, login.identity_pem.trim()), (authorization, identity));
+        assert_eq!(
+            (&*login.authorization, login.identity_pem.trim()),
+            (authorization, identity)
+        );
     }
 }
 
@@ -176,39 +234,115 @@ fn a_field_without_its_effect_is_named_without_a_secret() {
             "",
             "\"Insecure-Skip-TLS-Verify\" of the cluster",
         ),
-        (https("insecure-skip-tls-verify: 1"), "", "insecure-skip-tls-verify is neither"),
-        (https(both), "", "certificate-authority is ignored, because the same key"),
-        (https(unchecked), "", "certificate-authority is ignored, because insecure"),
+        (
+            https("insecure-skip-tls-verify: 1"),
+            "",
+            "insecure-skip-tls-verify is neither",
+        ),
+        (
+            https(both),
+            "",
+            "certificate-authority is ignored, because the same key",
+        ),
+        (
+            https(unchecked),
+            "",
+            "certificate-authority is ignored, because insecure",
+        ),
         ("server: s".to_owned(), "", "server has no scheme"),
-        ("server: 'https://a:secret@s'".to_owned(), "", "the user in the URL"),
-        ("server: 'HTTP://s'".to_owned(), "token: secret", "sent unencrypted"),
-        ("server: 'http://s'".to_owned(), "auth-provider: {name: gcp}", "have no credentials"),
+        (
+            "server: 'https://a:secret@s'".to_owned(),
+            "",
+            "the user in the URL",
+        ),
+        (
+            "server: 'HTTP://s'".to_owned(),
+            "token: secret",
+            "sent unencrypted",
+        ),
+        (
+            "server: 'http://s'".to_owned(),
+            "auth-provider: {name: gcp}",
+            "have no credentials",
+        ),
         (https(""), "'token:secret': a", "\"token\" of the user"),
-        (https(""), "token: secret, username: a", "username is ignored"),
+        (
+            https(""),
+            "token: secret, username: a",
+            "username is ignored",
+        ),
         (https(""), "password: secret", "password is ignored"),
-        (https(""), "client-key-data: secret", "client-key is ignored"),
-        ("server: 'http://s'".to_owned(), "username: a, password: secret", "password is ignored"),
-        (https("extensions: secret"), "", "\"extensions\" of the cluster has the wrong type"),
-        (https(""), "as-groups: secret", "\"as-groups\" of the user has the wrong type"),
-        (https(""), "exec: {command: a, env: A=secret}", "\"env\" of \"exec\" of the user"),
-        (https(""), "exec: {command: a, env: [A=secret]}", "\"env\" of \"exec\" of the user"),
+        (
+            https(""),
+            "client-key-data: secret",
+            "client-key is ignored",
+        ),
+        (
+            "server: 'http://s'".to_owned(),
+            "username: a, password: secret",
+            "password is ignored",
+        ),
+        (
+            https("extensions: secret"),
+            "",
+            "\"extensions\" of the cluster has the wrong type",
+        ),
+        (
+            https(""),
+            "as-groups: secret",
+            "\"as-groups\" of the user has the wrong type",
+        ),
+        (
+            https(""),
+            "exec: {command: a, env: A=secret}",
+            "\"env\" of \"exec\" of the user",
+        ),
+        (
+            https(""),
+            "exec: {command: a, env: [A=secret]}",
+            "\"env\" of \"exec\" of the user",
+        ),
         (https(""), "as-groups: [a]", "as-groups"),
-        (https(""), "exec: {command: a, interactiveMode: Always}", "interactiveMode is ignored"),
-        (https(""), "exec: {command: a, arguments: [secret]}", "\"arguments\" of exec"),
-        (https(""), "token: secret, auth-provider: {name: gcp}", "auth-provider is ignored"),
-        (https(""), "auth-provider: {name: oidc, config: {id-token: secret}}", "not renewed"),
+        (
+            https(""),
+            "exec: {command: a, interactiveMode: Always}",
+            "interactiveMode is ignored",
+        ),
+        (
+            https(""),
+            "exec: {command: a, arguments: [secret]}",
+            "\"arguments\" of exec",
+        ),
+        (
+            https(""),
+            "token: secret, auth-provider: {name: gcp}",
+            "auth-provider is ignored",
+        ),
+        (
+            https(""),
+            "auth-provider: {name: oidc, config: {id-token: secret}}",
+            "not renewed",
+        ),
     ] {
         let warnings = with_sections(&cluster, user).unwrap().warnings;
-        let [warning] = &warnings[..] else { panic!("{expected}: {warnings:?}") };
+        let [warning] = &warnings[..] else {
+            panic!("{expected}: {warnings:?}")
+        };
         let message = warning.to_string();
-        assert!(message.contains(expected) && !message.contains("secret"), "{message}");
+        assert!(
+            message.contains(expected) && !message.contains("secret"),
+            "{message}"
+        );
     }
 }
 
 #[test]
 fn only_files_that_choose_no_cluster_fall_back_to_the_service_account() {
     let in_pod = |of_files| fall_back(of_files, Some(Context::default()));
-    for of_files in [load(&[b"kind: Config"]).0, Context::of_list("absent".to_owned())] {
+    for of_files in [
+        load(&[b"kind: Config"]).0,
+        Context::of_list("absent".to_owned()),
+    ] {
         let warnings = in_pod(of_files).unwrap().warnings;
         assert!(matches!(warnings[..], [Warning::ServiceAccountInstead(_)]));
     }
@@ -218,9 +352,18 @@ fn only_files_that_choose_no_cluster_fall_back_to_the_service_account() {
 
 #[test]
 fn the_fingerprint_depends_on_the_ca_or_else_on_the_server() {
-    let fingerprint = |cluster| with_sections(cluster, "").unwrap().cluster.fingerprint().unwrap();
+    let fingerprint = |cluster| {
+        with_sections(cluster, "")
+            .unwrap()
+            .cluster
+            .fingerprint()
+            .unwrap()
+    };
     // The start of the SHA-256 of "abc". The CA is "a b\r\nc".
-    assert_eq!(fingerprint("server: s, certificate-authority-data: YSBiDQpj"), "ba7816bf8f01");
+    assert_eq!(
+        fingerprint("server: s, certificate-authority-data: YSBiDQpj"),
+        "ba7816bf8f01"
+    );
     assert_eq!(fingerprint("server: abc"), "ba7816bf8f01");
 }
 
@@ -239,7 +382,10 @@ fn an_unnamed_context_needs_no_current_context() {
     let Context { cluster, user, .. } = load(&[text.as_bytes()]).0.unwrap();
     assert_eq!([cluster.server, user.token], ["s", "t"]);
     let named = text.replace("{context:", "{name: a, context:");
-    assert!(matches!(load(&[named.as_bytes()]).0, Err(ConfigError::NoCurrentContext)));
+    assert!(matches!(
+        load(&[named.as_bytes()]).0,
+        Err(ConfigError::NoCurrentContext)
+    ));
 }
 
 #[tokio::test]

@@ -110,7 +110,10 @@ impl UserSection {
                 warnings,
             ),
             key: key.or_inline("client-key", self.client_key_data, warnings),
-            plugin: self.exec.map(|plugin| Plugin { directory: directory.to_owned(), ..plugin }),
+            plugin: self.exec.map(|plugin| Plugin {
+                directory: directory.to_owned(),
+                ..plugin
+            }),
             impersonation,
         };
         user.warn(warnings);
@@ -118,7 +121,10 @@ impl UserSection {
             None => {}
             Some(_) if user.has_credentials() => {
                 let because = "the user has other credentials";
-                warnings.push(Warning::Ignored { key: "auth-provider", because });
+                warnings.push(Warning::Ignored {
+                    key: "auth-provider",
+                    because,
+                });
             }
             Some(provider) => {
                 user.token = provider.into_token()?;
@@ -142,7 +148,10 @@ impl UserSection {
             headers.push(header("user", &self.as_user));
         } else if !headers.is_empty() {
             let key = "each of as-uid, as-groups and as-user-extra";
-            warnings.push(Warning::Ignored { key, because: "as is not set" });
+            warnings.push(Warning::Ignored {
+                key,
+                because: "as is not set",
+            });
             headers.clear();
         }
         headers
@@ -161,7 +170,9 @@ impl AuthProvider {
     /// To renew the token, a client must write to the kubeconfig, which this one never does.
     fn into_token(self) -> Result<String, ConfigError> {
         let is_usable = self.name == "oidc" && !self.config.id_token.is_empty();
-        is_usable.then_some(self.config.id_token).ok_or(ConfigError::AuthProvider)
+        is_usable
+            .then_some(self.config.id_token)
+            .ok_or(ConfigError::AuthProvider)
     }
 }
 

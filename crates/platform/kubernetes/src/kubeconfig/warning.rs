@@ -17,7 +17,10 @@ pub(crate) enum Warning {
     #[error("the key {key:?} of {section} is unknown, and is ignored")]
     UnknownKey { section: &'static str, key: String },
     #[error("{key} is ignored, because {because}")]
-    Ignored { key: &'static str, because: &'static str },
+    Ignored {
+        key: &'static str,
+        because: &'static str,
+    },
     #[error("{key} is ignored: {why}")]
     Unreadable { key: &'static str, why: String },
     #[error("a value in {0} has the wrong type, and is ignored")]
@@ -49,13 +52,21 @@ impl OtherKeys {
     }
 
     pub(super) fn warnings(&self, section: &'static str) -> impl Iterator<Item = Warning> {
-        let unknown = self.0.keys().filter(|key| !KEYS_WITHOUT_EFFECT.contains(&key.as_str()));
-        unknown.map(move |key| Warning::UnknownKey { section, key: first_word(key) })
+        let unknown = self
+            .0
+            .keys()
+            .filter(|key| !KEYS_WITHOUT_EFFECT.contains(&key.as_str()));
+        unknown.map(move |key| Warning::UnknownKey {
+            section,
+            key: first_word(key),
+        })
     }
 }
 
 /// Without a space after its colon, a secret is part of its key.
 pub(super) fn first_word(key: &str) -> String {
-    let word = key.chars().take_while(|symbol| symbol.is_alphabetic() || "-_".contains(*symbol));
+    let word = key
+        .chars()
+        .take_while(|symbol| symbol.is_alphabetic() || "-_".contains(*symbol));
     word.take(SHOWN_KEY_CHARACTERS_MAX).collect()
 }

@@ -16,10 +16,12 @@ const DEPTH_MAX: usize = 32;
 /// What all anchors and aliases may copy, as JSON. A certificate has about 2 kB.
 const COPIED_BYTES_MAX: usize = 4 << 20;
 /// kubectl reads YAML 1.1.
-const TRUE_SPELLINGS: [&str; 11] =
-    ["true", "True", "TRUE", "yes", "Yes", "YES", "y", "Y", "on", "On", "ON"];
-const FALSE_SPELLINGS: [&str; 11] =
-    ["false", "False", "FALSE", "no", "No", "NO", "n", "N", "off", "Off", "OFF"];
+const TRUE_SPELLINGS: [&str; 11] = [
+    "true", "True", "TRUE", "yes", "Yes", "YES", "y", "Y", "on", "On", "ON",
+];
+const FALSE_SPELLINGS: [&str; 11] = [
+    "false", "False", "FALSE", "no", "No", "NO", "n", "N", "off", "Off", "OFF",
+];
 
 /// Reads the first document.
 pub(super) fn parse_without_empty_fields(text: &str) -> Result<Value, ConfigError> {
@@ -81,7 +83,11 @@ impl Collection {
     }
 
     fn into_node(self) -> Value {
-        if self.is_map { mapping(self.nodes) } else { Value::Array(self.nodes) }
+        if self.is_map {
+            mapping(self.nodes)
+        } else {
+            Value::Array(self.nodes)
+        }
     }
 }
 
@@ -104,7 +110,10 @@ impl Anchors {
 
     /// Fails for an alias within its own anchor.
     fn resolve(&mut self, id: usize, open_levels: usize) -> Result<Value, ConfigError> {
-        let node = self.nodes.get(&id).filter(|node| open_levels + depth(node) <= DEPTH_MAX);
+        let node = self
+            .nodes
+            .get(&id)
+            .filter(|node| open_levels + depth(node) <= DEPTH_MAX);
         let node = node.ok_or(ConfigError::TooComplex)?.clone();
         self.count_copy(&node)?;
         Ok(node)
@@ -112,7 +121,11 @@ impl Anchors {
 
     fn count_copy(&mut self, node: &Value) -> Result<(), ConfigError> {
         self.copied_bytes += node.to_string().len();
-        if self.copied_bytes > COPIED_BYTES_MAX { Err(ConfigError::TooComplex) } else { Ok(()) }
+        if self.copied_bytes > COPIED_BYTES_MAX {
+            Err(ConfigError::TooComplex)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -124,21 +137,34 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
         let (event, _) = step.map_err(syntax_error)?;
         let is_map = matches!(event, Event::MappingStart { .. });
         let (node, anchor_id) = match event {
-            Event::Scalar { value, style, anchor_id, .. } if style.is_plain() => {
+            Event::Scalar {
+                value,
+                style,
+                anchor_id,
+                ..
+            } if style.is_plain() => {
                 let is_typed = open.iter().any(Collection::awaits_extension)
                     && !open.last().is_some_and(Collection::awaits_key);
                 (plain_scalar(&value, is_typed), anchor_id)
             }
-            Event::Scalar { value, anchor_id, .. } => (value.into_owned().into(), anchor_id),
+            Event::Scalar {
+                value, anchor_id, ..
+            } => (value.into_owned().into(), anchor_id),
             Event::SequenceStart { anchor_id, .. } | Event::MappingStart { anchor_id, .. } => {
                 if open.len() == DEPTH_MAX {
                     return Err(ConfigError::TooComplex);
                 }
-                open.push(Collection { is_map, anchor_id, nodes: Vec::new() });
+                open.push(Collection {
+                    is_map,
+                    anchor_id,
+                    nodes: Vec::new(),
+                });
                 continue;
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
-                let Some(collection) = open.pop() else { continue };
+                let Some(collection) = open.pop() else {
+                    continue;
+                };
                 let anchor_id = collection.anchor_id;
                 (collection.into_node(), anchor_id)
             }
@@ -159,8 +185,15 @@ fn plain_scalar(text: &str, is_typed: bool) -> Value {
     if ["", "~", "null", "Null", "NULL"].contains(&text) {
         return Value::Null;
     }
-    let typed = || boolean(text).map(Value::Bool).or_else(|| text.parse().ok().map(Value::Number));
-    is_typed.then(typed).flatten().unwrap_or_else(|| text.into())
+    let typed = || {
+        boolean(text)
+            .map(Value::Bool)
+            .or_else(|| text.parse().ok().map(Value::Number))
+    };
+    is_typed
+        .then(typed)
+        .flatten()
+        .unwrap_or_else(|| text.into())
 }
 
 fn boolean(text: &str) -> Option<bool> {
@@ -196,7 +229,10 @@ fn depth(node: &Value) -> usize {
 }
 
 fn syntax_error(error: ScanError) -> ConfigError {
-    ConfigError::Syntax { problem: error.info(), line: error.marker().line() }
+    ConfigError::Syntax {
+        problem: error.info(),
+        line: error.marker().line(),
+    }
 }
 
 #[cfg(test)]
@@ -210,7 +246,10 @@ mod tests {
     fn scalars_keep_their_spelling() {
         let tree = parse("a: 007\nb: [1e3, true, 'null', '']\nc:\nd: ~\ne: null\n").unwrap();
         let list = ["1e3", "true", "null", ""];
-        assert_eq!(tree, json!({ "a": "007", "b": list, "c": null, "d": null, "e": null }));
+        assert_eq!(
+            tree,
+            json!({ "a": "007", "b": list, "c": null, "d": null, "e": null })
+        );
     }
 
     #[test]
@@ -236,7 +275,11 @@ mod tests {
             ("{<<: *b, k: own}", json!({ "k": "own", "l": "x" })),
             ("{k: own, <<: [*a, *b]}", json!({ "k": "first", "l": "x" })),
         ] {
-            assert_eq!(parse(&format!("{anchors}c: {node}")).unwrap()["c"], expected, "{node}");
+            assert_eq!(
+                parse(&format!("{anchors}c: {node}")).unwrap()["c"],
+                expected,
+                "{node}"
+            );
         }
     }
 
@@ -247,7 +290,10 @@ mod tests {
         let deep_alias = format!("a: &a {}\nb: [*a]", nested(DEPTH_MAX - 1));
         let many_copies = format!("a: &a {}\nb: [{}]", "x".repeat(4096), "*a,".repeat(1024));
         for text in [&nested(DEPTH_MAX + 1), &deep_alias, &many_copies, "&a [*a]"] {
-            assert!(matches!(parse(text), Err(ConfigError::TooComplex)), "{text:.80}");
+            assert!(
+                matches!(parse(text), Err(ConfigError::TooComplex)),
+                "{text:.80}"
+            );
         }
     }
 

@@ -11,8 +11,13 @@ use super::problem::{Remark, ServiceError};
 use crate::objects::Annotations;
 
 /// Those with a fixed name.
-const NAMES: [&str; 5] =
-    ["service-sync", "service-name", "service-port", "service-tags", "service-weight"];
+const NAMES: [&str; 5] = [
+    "service-sync",
+    "service-name",
+    "service-port",
+    "service-tags",
+    "service-weight",
+];
 const META_PREFIX: &str = "service-meta-";
 
 pub(super) struct ServiceAnnotations<'a>(pub &'a Annotations);
@@ -20,7 +25,11 @@ pub(super) struct ServiceAnnotations<'a>(pub &'a Annotations);
 impl<'a> ServiceAnnotations<'a> {
     /// None if the service leaves the choice to the options.
     pub fn sync(&self) -> Result<Option<bool>, ServiceError> {
-        match self.trimmed("service-sync").map(str::to_lowercase).as_deref() {
+        match self
+            .trimmed("service-sync")
+            .map(str::to_lowercase)
+            .as_deref()
+        {
             None => Ok(None),
             Some("true" | "t" | "1") => Ok(Some(true)),
             Some("false" | "f" | "0") => Ok(Some(false)),
@@ -43,22 +52,32 @@ impl<'a> ServiceAnnotations<'a> {
 
     pub fn weight(&self) -> Weight {
         let Some(text) = self.0.get("service-weight").filter(|text| !text.is_empty()) else {
-            return Weight { value: 1, is_valid: true };
+            return Weight {
+                value: 1,
+                is_valid: true,
+            };
         };
         let given: u64 = text.parse().unwrap_or(0);
         let value = u16::try_from(given).unwrap_or(u16::MAX).max(1);
-        Weight { value, is_valid: u64::from(value) == given }
+        Weight {
+            value,
+            is_valid: u64::from(value) == given,
+        }
     }
 
     /// Leaves out the pairs for which the catalog would refuse the whole instance.
     pub fn meta(&self, remarks: &mut Vec<Remark>) -> TextMap {
         let mut meta = TextMap::new();
         for (name, value) in self.0.iter() {
-            let Some(key) = name.strip_prefix(META_PREFIX) else { continue };
+            let Some(key) = name.strip_prefix(META_PREFIX) else {
+                continue;
+            };
             let pair = TextMap::from([(key.to_owned(), value.clone())]);
             match metadata::complaint(&pair) {
                 None => meta.extend(pair),
-                Some(_) => remarks.push(Remark::InvalidMeta { key: key.to_owned() }),
+                Some(_) => remarks.push(Remark::InvalidMeta {
+                    key: key.to_owned(),
+                }),
             }
         }
         meta
@@ -68,12 +87,17 @@ impl<'a> ServiceAnnotations<'a> {
         let names = self.0.iter().map(|(name, _)| name);
         let is_unknown =
             |name: &&String| !NAMES.contains(&name.as_str()) && !name.starts_with(META_PREFIX);
-        names.filter(is_unknown).map(|name| Remark::UnknownAnnotation { name: name.clone() })
+        names
+            .filter(is_unknown)
+            .map(|name| Remark::UnknownAnnotation { name: name.clone() })
     }
 
     /// None if it is missing or blank.
     fn trimmed(&self, name: &str) -> Option<&'a str> {
-        self.0.get(name).map(str::trim).filter(|value| !value.is_empty())
+        self.0
+            .get(name)
+            .map(str::trim)
+            .filter(|value| !value.is_empty())
     }
 }
 
@@ -96,7 +120,10 @@ fn split_tags(list: &str) -> Vec<String> {
         }
     }
     tags.push(tag);
-    tags.iter().map(|tag| tag.trim().to_owned()).filter(|tag| !tag.is_empty()).collect()
+    tags.iter()
+        .map(|tag| tag.trim().to_owned())
+        .filter(|tag| !tag.is_empty())
+        .collect()
 }
 
 #[cfg(test)]

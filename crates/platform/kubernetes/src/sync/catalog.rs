@@ -22,7 +22,11 @@ pub(super) struct Catalog<'a> {
 
 impl<'a> Catalog<'a> {
     pub fn new(client: &'a Client, node: &'a str) -> Catalog<'a> {
-        Catalog { client, node, registered: None }
+        Catalog {
+            client,
+            node,
+            registered: None,
+        }
     }
 
     /// Makes the next update read the catalog again.
@@ -37,11 +41,17 @@ impl<'a> Catalog<'a> {
             Ok(registered) => registered,
             Err(problem) => return vec![problem],
         };
-        let Changes { registrations, removals, mut problems } =
-            Changes::between(&registered, wanted);
+        let Changes {
+            registrations,
+            removals,
+            mut problems,
+        } = Changes::between(&registered, wanted);
         let mut added = 0;
         let mut removed = 0;
-        for batch in registrations.chunks(WRITES_AT_ONCE).chain(removals.chunks(WRITES_AT_ONCE)) {
+        for batch in registrations
+            .chunks(WRITES_AT_ONCE)
+            .chain(removals.chunks(WRITES_AT_ONCE))
+        {
             let writes = Vec::from_iter(batch.iter().map(|change| self.write(change)));
             for (change, result) in batch.iter().zip(join_all(writes).await) {
                 match (change, result) {
@@ -78,10 +88,21 @@ impl<'a> Catalog<'a> {
         }
         let checks = self.client.health().node(self.node).await?;
         if checks.iter().any(|check| check.check_id == "serfHealth") {
-            return Err(Problem::NodeHasAgent { node: self.node.to_owned() });
+            return Err(Problem::NodeHasAgent {
+                node: self.node.to_owned(),
+            });
         }
-        let rows = self.client.catalog().node(self.node).await?.services.unwrap_or_default();
-        Ok(rows.into_iter().map(|row| (row.id.clone(), Instance::from(row))).collect())
+        let rows = self
+            .client
+            .catalog()
+            .node(self.node)
+            .await?
+            .services
+            .unwrap_or_default();
+        Ok(rows
+            .into_iter()
+            .map(|row| (row.id.clone(), Instance::from(row)))
+            .collect())
     }
 
     async fn write(&self, change: &Change) -> Result<(), Error> {
@@ -102,8 +123,11 @@ impl<'a> Catalog<'a> {
             }
             Change::Remove(instance) => {
                 let service_id = instance.id.clone();
-                let deregistration =
-                    CatalogDeregistration { node, service_id, ..CatalogDeregistration::default() };
+                let deregistration = CatalogDeregistration {
+                    node,
+                    service_id,
+                    ..CatalogDeregistration::default()
+                };
                 self.client.catalog().deregister(&deregistration).await
             }
         }

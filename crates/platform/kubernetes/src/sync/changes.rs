@@ -31,7 +31,9 @@ impl Changes {
         let mut changes = Changes::default();
         for (id, instance) in &wanted.instances {
             if registered.get(id) != Some(instance) {
-                changes.registrations.push(Change::Register(instance.clone()));
+                changes
+                    .registrations
+                    .push(Change::Register(instance.clone()));
             }
         }
         for instance in registered.values() {

@@ -23,7 +23,10 @@ pub(super) struct Instance {
 impl Instance {
     /// None if no sync has registered it.
     pub fn cluster(&self) -> Option<&str> {
-        self.meta.get(CLUSTER_KEY).map(String::as_str).filter(|cluster| !cluster.is_empty())
+        self.meta
+            .get(CLUSTER_KEY)
+            .map(String::as_str)
+            .filter(|cluster| !cluster.is_empty())
     }
 
     pub fn namespace(&self) -> &str {
@@ -33,7 +36,10 @@ impl Instance {
     /// The Kubernetes service that it is from. Neither part of that name can contain a dot.
     pub fn source(&self) -> Option<ObjectName> {
         let mut parts = self.id.split('.').map(str::to_owned);
-        Some(ObjectName { name: parts.next()?, namespace: parts.next()? })
+        Some(ObjectName {
+            name: parts.next()?,
+            namespace: parts.next()?,
+        })
     }
 
     /// The id without the port.

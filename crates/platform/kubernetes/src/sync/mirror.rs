@@ -27,7 +27,11 @@ pub(super) struct Mirror<'a, T> {
 
 impl<'a, T: Object> Mirror<'a, T> {
     pub fn new(selection: Selection<'a>, changed: &'a Notify) -> Mirror<'a, T> {
-        Mirror { selection, objects: Mutex::new(None), changed }
+        Mirror {
+            selection,
+            objects: Mutex::new(None),
+            changed,
+        }
     }
 
     /// None until a watch follows a complete list, and again after an error.
@@ -43,7 +47,8 @@ impl<'a, T: Object> Mirror<'a, T> {
 
     /// Never returns: even a refusal of the first attempt is retried.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
-        self.follow_from(kubernetes, Progress::Failing(String::new())).await
+        self.follow_from(kubernetes, Progress::Failing(String::new()))
+            .await
     }
 
     async fn follow_from(
@@ -68,7 +73,11 @@ impl<'a, T: Object> Mirror<'a, T> {
                 );
             }
             let has_worked = began.elapsed() > RETRY_PAUSE_MAX;
-            pause = if has_worked { RETRY_PAUSE_MIN } else { RETRY_PAUSE_MAX.min(pause * 2) };
+            pause = if has_worked {
+                RETRY_PAUSE_MIN
+            } else {
+                RETRY_PAUSE_MAX.min(pause * 2)
+            };
             sleep_until((began + pause).max(Instant::now() + error.retry_after())).await;
         }
     }
@@ -113,7 +122,9 @@ impl<'a, T: Object> Mirror<'a, T> {
 
     fn apply(&self, event: Event<T>) {
         let mut objects = self.objects();
-        let Some(objects) = objects.as_mut() else { return };
+        let Some(objects) = objects.as_mut() else {
+            return;
+        };
         match event {
             Event::Applied(object) => objects.insert(ObjectName::of(&object), object),
             Event::Deleted(object) => objects.remove(&ObjectName::of(&object)),
@@ -140,7 +151,10 @@ pub(super) struct ObjectName {
 impl ObjectName {
     pub fn of(object: &impl Object) -> ObjectName {
         let metadata = object.metadata();
-        ObjectName { namespace: metadata.namespace.clone(), name: metadata.name.clone() }
+        ObjectName {
+            namespace: metadata.namespace.clone(),
+            name: metadata.name.clone(),
+        }
     }
 }
 

@@ -85,10 +85,14 @@ pub fn run(
             kubernetes.warn_about_context_namespace();
         }
         let namespaces = Namespace::all(&options, &changed);
-        let followers = namespaces.iter().map(|namespace| Box::pin(namespace.follow(&kubernetes)));
+        let followers = namespaces
+            .iter()
+            .map(|namespace| Box::pin(namespace.follow(&kubernetes)));
         let following = select_all(followers);
-        let nodes =
-            Nodes { mirror: Mirror::new(Selection::default(), &changed), needed: Notify::new() };
+        let nodes = Nodes {
+            mirror: Mirror::new(Selection::default(), &changed),
+            needed: Notify::new(),
+        };
         let catalog = Catalog::new(&client, &options.node);
         let writing = keep_current(catalog, &namespaces, &nodes, &options, &cluster, &changed);
         tokio::select! {
@@ -109,8 +113,14 @@ struct Namespace<'a> {
 impl<'a> Namespace<'a> {
     fn all(options: &'a Options, changed: &'a Notify) -> Vec<Namespace<'a>> {
         let named = |name| {
-            let everything = Selection { namespace: name, ..Selection::default() };
-            let selected = Selection { label_selector: &options.selector, ..everything };
+            let everything = Selection {
+                namespace: name,
+                ..Selection::default()
+            };
+            let selected = Selection {
+                label_selector: &options.selector,
+                ..everything
+            };
             Namespace {
                 name,
                 services: Mirror::new(selected, changed),
@@ -120,7 +130,12 @@ impl<'a> Namespace<'a> {
         if options.namespaces.is_empty() {
             return vec![named("")];
         }
-        options.namespaces.iter().map(String::as_str).map(named).collect()
+        options
+            .namespaces
+            .iter()
+            .map(String::as_str)
+            .map(named)
+            .collect()
     }
 
     async fn follow(&self, kubernetes: &Kubernetes) -> KubernetesError {
@@ -159,7 +174,12 @@ async fn keep_current(
     loop {
         let _ = timeout(COMPARE_INTERVAL, changed.notified()).await;
         sleep(BATCH_TIME).await;
-        let wanted = decide(namespaces, nodes.mirror.objects().as_ref(), options, cluster);
+        let wanted = decide(
+            namespaces,
+            nodes.mirror.objects().as_ref(),
+            options,
+            cluster,
+        );
         let Some(wanted) = wanted else { continue };
         if !wanted.waiting_for_nodes.is_empty() {
             nodes.needed.notify_one();

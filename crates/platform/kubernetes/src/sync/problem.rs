@@ -10,7 +10,10 @@ use super::mirror::ObjectName;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Problem {
     #[error("the service {service} gets no new instances: {why}")]
-    InvalidService { service: ObjectName, why: ServiceError },
+    InvalidService {
+        service: ObjectName,
+        why: ServiceError,
+    },
     #[error("the service-weight of {0} is not a number from 1 to 65535")]
     InvalidWeight(ObjectName),
     #[error(
@@ -26,7 +29,10 @@ pub(super) enum Problem {
     )]
     NodeHasAgent { node: String },
     #[error("cannot update {service:?}: {why}")]
-    WriteFailed { service: String, why: tribune_client::Error },
+    WriteFailed {
+        service: String,
+        why: tribune_client::Error,
+    },
 }
 
 /// A mistake in the annotations or the name of a service.
@@ -85,7 +91,10 @@ pub(super) struct ProblemLog {
 
 impl ProblemLog {
     pub fn report_remarks(&mut self, current: SortedSet<(ObjectName, Remark)>) {
-        for (service, why) in current.iter().filter(|remark| !self.remarks.contains(*remark)) {
+        for (service, why) in current
+            .iter()
+            .filter(|remark| !self.remarks.contains(*remark))
+        {
             tracing::warn!(%service, %why, "check this Kubernetes service");
         }
         self.remarks = current;

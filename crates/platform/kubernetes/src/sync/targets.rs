@@ -40,7 +40,9 @@ impl<'a> TargetSource<'a> {
         remarks: &mut Vec<Remark>,
     ) -> Option<Vec<InstanceAddress<'a>>> {
         let Service { spec, status, .. } = self.service;
-        let Addresses::Consul(choice) = self.addresses else { return Some(self.pods(remarks)) };
+        let Addresses::Consul(choice) = self.addresses else {
+            return Some(self.pods(remarks));
+        };
         if !spec.external_ips.is_empty() {
             return Some(self.at_service_ports(spec.external_ips.iter().map(String::as_str)));
         }
@@ -56,18 +58,20 @@ impl<'a> TargetSource<'a> {
     }
 
     fn pods(&self, remarks: &mut Vec<Remark>) -> Vec<InstanceAddress<'a>> {
-        let targets = self.ready_endpoints().map(|(slice, endpoint, address)| InstanceAddress {
-            address,
-            port: self.port(|exposed| {
-                let of_pods = slice.ports.iter().find(|port| port.name == exposed.name);
-                of_pods.map(|port| port.number)
-            }),
-            ports: Vec::from_iter(slice.ports.iter().map(|port| (&*port.name, port.number))),
-            origin: vec![
-                ("external-k8s-ref-name", &endpoint.target_ref.name),
-                (ZONE_KEY, &endpoint.zone),
-            ],
-        });
+        let targets = self
+            .ready_endpoints()
+            .map(|(slice, endpoint, address)| InstanceAddress {
+                address,
+                port: self.port(|exposed| {
+                    let of_pods = slice.ports.iter().find(|port| port.name == exposed.name);
+                    of_pods.map(|port| port.number)
+                }),
+                ports: Vec::from_iter(slice.ports.iter().map(|port| (&*port.name, port.number))),
+                origin: vec![
+                    ("external-k8s-ref-name", &endpoint.target_ref.name),
+                    (ZONE_KEY, &endpoint.zone),
+                ],
+            });
         let targets = Vec::from_iter(targets);
         if self.service.spec.kind == ServiceType::ExternalName && targets.is_empty() {
             remarks.push(Remark::ExternalName);
@@ -79,8 +83,10 @@ impl<'a> TargetSource<'a> {
 
     fn differs_from_consul(&self, pods: &[InstanceAddress<'_>]) -> bool {
         let spec = &self.service.spec;
-        let is_translated =
-            |number| pods.iter().any(|pod| pod.port.is_some_and(|port| port != number));
+        let is_translated = |number| {
+            pods.iter()
+                .any(|pod| pod.port.is_some_and(|port| port != number))
+        };
         matches!(spec.kind, ServiceType::NodePort | ServiceType::LoadBalancer)
             || !spec.external_ips.is_empty()
             || self.chosen_number().is_some_and(is_translated)
@@ -90,7 +96,9 @@ impl<'a> TargetSource<'a> {
         &self,
         addresses: impl Iterator<Item = &'a str>,
     ) -> Vec<InstanceAddress<'a>> {
-        addresses.map(|address| self.target(address, |port| port.number)).collect()
+        addresses
+            .map(|address| self.target(address, |port| port.number))
+            .collect()
     }
 
     /// A node with several of the service's pods appears once for each.
@@ -103,24 +111,44 @@ impl<'a> TargetSource<'a> {
         let families = &self.service.spec.ip_families;
         let mut targets = Vec::new();
         for (_, endpoint, _) in self.ready_endpoints() {
-            let name = ObjectName { namespace: String::new(), name: endpoint.node_name.clone() };
-            let address = nodes.get(&name).and_then(|node| node_address(node, choice, families));
+            let name = ObjectName {
+                namespace: String::new(),
+                name: endpoint.node_name.clone(),
+            };
+            let address = nodes
+                .get(&name)
+                .and_then(|node| node_address(node, choice, families));
             let Some(address) = address else {
                 remarks.push(Remark::NoNodeAddress { node: name.name });
                 continue;
             };
-            let origin =
-                vec![("external-k8s-node-name", &*endpoint.node_name), (ZONE_KEY, &endpoint.zone)];
-            targets.push(InstanceAddress { origin, ..self.target(address, |port| port.node_port) });
+            let origin = vec![
+                ("external-k8s-node-name", &*endpoint.node_name),
+                (ZONE_KEY, &endpoint.zone),
+            ];
+            targets.push(InstanceAddress {
+                origin,
+                ..self.target(address, |port| port.node_port)
+            });
         }
         targets
     }
 
     /// `number` says where a port of the service is at that address.
     fn target(&self, address: &'a str, number: fn(&Port) -> i64) -> InstanceAddress<'a> {
-        let ports = self.service.spec.ports.iter().map(|port| (&*port.name, number(port)));
+        let ports = self
+            .service
+            .spec
+            .ports
+            .iter()
+            .map(|port| (&*port.name, number(port)));
         let port = self.port(|exposed| Some(number(exposed)));
-        InstanceAddress { address, port, ports: ports.collect(), origin: Vec::new() }
+        InstanceAddress {
+            address,
+            port,
+            ports: ports.collect(),
+            origin: Vec::new(),
+        }
     }
 
     /// Translates the chosen port of the service, or else its first. A service without ports gets

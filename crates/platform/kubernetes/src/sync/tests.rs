@@ -48,8 +48,12 @@ fn slice(name: &str, addresses: &[&str]) -> Value {
 }
 
 fn objects<T: Object>(all: &[Value]) -> Objects<T> {
-    let decoded = all.iter().map(|json| crate::json::decode(json.to_string().as_bytes()).unwrap());
-    decoded.map(|object: T| (ObjectName::of(&object), object)).collect()
+    let decoded = all
+        .iter()
+        .map(|json| crate::json::decode(json.to_string().as_bytes()).unwrap());
+    decoded
+        .map(|object: T| (ObjectName::of(&object), object))
+        .collect()
 }
 
 fn wanted<'a>(options: &'a Options, service: Value, slices: &[Value]) -> Wanted<'a> {
@@ -60,7 +64,11 @@ fn wanted<'a>(options: &'a Options, service: Value, slices: &[Value]) -> Wanted<
 
 /// With one endpoint, at 10.0.0.1.
 fn annotated<'a>(options: &'a Options, annotations: &[(&str, &str)]) -> Wanted<'a> {
-    wanted(options, service(annotations), &[slice("web-1", &["10.0.0.1"])])
+    wanted(
+        options,
+        service(annotations),
+        &[slice("web-1", &["10.0.0.1"])],
+    )
 }
 
 fn only_instance(wanted: &Wanted<'_>) -> Instance {
@@ -71,10 +79,14 @@ fn only_instance(wanted: &Wanted<'_>) -> Instance {
 /// The writes in their order, and then the problems.
 fn changes(registered: &SortedMap<String, Instance>, wanted: &Wanted<'_>) -> Vec<String> {
     let changes = Changes::between(registered, wanted);
-    let writes = changes.registrations.iter().chain(&changes.removals).map(|change| match change {
-        Change::Register(instance) => format!("+{}", instance.id),
-        Change::Remove(instance) => format!("-{}", instance.id),
-    });
+    let writes = changes
+        .registrations
+        .iter()
+        .chain(&changes.removals)
+        .map(|change| match change {
+            Change::Register(instance) => format!("+{}", instance.id),
+            Change::Remove(instance) => format!("-{}", instance.id),
+        });
     let problems = wanted.problems.iter().chain(&changes.problems);
     writes.chain(problems.map(ToString::to_string)).collect()
 }
@@ -100,10 +112,16 @@ fn annotations_describe_the_instance_but_cannot_change_its_mark() {
         address: "10.0.0.1".to_owned(),
         port: 9090,
         tags: ["k8s", "blue", "a,b"].map(String::from).to_vec(),
-        weights: Weights { passing: 7, warning: 1 },
+        weights: Weights {
+            passing: 7,
+            warning: 1,
+        },
         meta: serde_json::from_value(meta).unwrap(),
     };
-    assert_eq!(only_instance(&annotated(&options(), &annotations)), expected);
+    assert_eq!(
+        only_instance(&annotated(&options(), &annotations)),
+        expected
+    );
 }
 
 #[test]
@@ -115,7 +133,10 @@ fn the_annotation_decides_before_the_default() {
         ("1", false, true),
         ("f", true, false),
     ] {
-        let options = Options { syncs_by_default, ..options() };
+        let options = Options {
+            syncs_by_default,
+            ..options()
+        };
         let wanted = annotated(&options, &[("sync", annotation)]);
         assert_eq!(!wanted.instances.is_empty(), is_synced, "{annotation:?}");
         assert!(wanted.problems.is_empty());
@@ -124,9 +145,19 @@ fn the_annotation_decides_before_the_default() {
 
 #[test]
 fn the_options_shape_only_names_without_an_annotation() {
-    let options = Options { name_prefix: "eu-".to_owned(), adds_namespace: true, ..options() };
-    assert_eq!(only_instance(&annotated(&options, &[])).service, "eu-web-shop");
-    assert_eq!(only_instance(&annotated(&options, &[("name", "store")])).service, "store");
+    let options = Options {
+        name_prefix: "eu-".to_owned(),
+        adds_namespace: true,
+        ..options()
+    };
+    assert_eq!(
+        only_instance(&annotated(&options, &[])).service,
+        "eu-web-shop"
+    );
+    assert_eq!(
+        only_instance(&annotated(&options, &[("name", "store")])).service,
+        "store"
+    );
 }
 
 #[test]
@@ -151,7 +182,11 @@ fn an_invalid_weight_is_reported_and_replaced() {
 #[test]
 fn slices_are_merged_and_only_the_difference_is_written() {
     let options = options();
-    let before = wanted(&options, service(&[]), &[slice("a", &["10.0.0.1", "10.0.0.2"])]);
+    let before = wanted(
+        &options,
+        service(&[]),
+        &[slice("a", &["10.0.0.1", "10.0.0.2"])],
+    );
     let mut first = slice("a", &["10.0.0.1", "10.0.0.2"]);
     first["endpoints"][1]["conditions"] = json!({ "ready": false });
     let mut elsewhere = slice("c", &["10.0.0.9"]);
@@ -173,15 +208,31 @@ fn a_changed_instance_is_registered_again() {
 #[test]
 fn a_mistake_keeps_the_ready_endpoints_but_not_the_others() {
     let options = options();
-    let before = wanted(&options, service(&[]), &[slice("a", &["10.0.0.1", "10.0.0.2"])]);
+    let before = wanted(
+        &options,
+        service(&[]),
+        &[slice("a", &["10.0.0.1", "10.0.0.2"])],
+    );
     for (mistake, why) in [
-        (("sync", "maybe"), "its annotation service-sync is neither true nor false"),
-        (("port", "none"), "its endpoints lack the chosen port; check its annotation service-port"),
-        (("name", "Consul"), "the name consul is reserved for the servers"),
+        (
+            ("sync", "maybe"),
+            "its annotation service-sync is neither true nor false",
+        ),
+        (
+            ("port", "none"),
+            "its endpoints lack the chosen port; check its annotation service-port",
+        ),
+        (
+            ("name", "Consul"),
+            "the name consul is reserved for the servers",
+        ),
     ] {
         let problem = format!("the service shop/web gets no new instances: {why}");
         let after = annotated(&options, &[mistake]);
-        assert_eq!(changes(&before.instances, &after), ["-web.shop.10.0.0.2-8080", &problem]);
+        assert_eq!(
+            changes(&before.instances, &after),
+            ["-web.shop.10.0.0.2-8080", &problem]
+        );
     }
 }
 
@@ -192,19 +243,30 @@ fn only_its_own_instances_are_removed() {
     let with_meta = |key: &str, value: &str| {
         let mut instance = only_instance(&annotated(&options, &[]));
         instance.meta.insert(key.to_owned(), value.to_owned());
-        changes(&SortedMap::from_iter([(instance.id.clone(), instance)]), &nothing)
+        changes(
+            &SortedMap::from_iter([(instance.id.clone(), instance)]),
+            &nothing,
+        )
     };
     assert_eq!(with_meta("team", "sales"), ["-web.shop.10.0.0.1-8080"]);
     assert!(with_meta(CLUSTER_KEY, "").is_empty());
     for key in [CLUSTER_KEY, NAMESPACE_KEY] {
-        let [problem] = &with_meta(key, "another")[..] else { panic!("expected one problem") };
-        assert!(problem.starts_with("\"web\" has instances from another cluster"), "{problem}");
+        let [problem] = &with_meta(key, "another")[..] else {
+            panic!("expected one problem")
+        };
+        assert!(
+            problem.starts_with("\"web\" has instances from another cluster"),
+            "{problem}"
+        );
     }
 }
 
 #[test]
 fn a_namespace_that_cannot_be_read_keeps_its_instances() {
-    let options = Options { namespaces: vec!["shop".to_owned(), "empty".to_owned()], ..options() };
+    let options = Options {
+        namespaces: vec!["shop".to_owned(), "empty".to_owned()],
+        ..options()
+    };
     let registered = annotated(&options, &[]).instances;
     let changed = Notify::new();
     let namespaces = Namespace::all(&options, &changed);
@@ -212,7 +274,12 @@ fn a_namespace_that_cannot_be_read_keeps_its_instances() {
         *namespace.services.objects() = Some(Objects::new());
         *namespace.slices.objects() = Some(Objects::new());
     };
-    let decision = || Some(changes(&registered, &decide(&namespaces, None, &options, "prod")?));
+    let decision = || {
+        Some(changes(
+            &registered,
+            &decide(&namespaces, None, &options, "prod")?,
+        ))
+    };
 
     assert_eq!(decision(), None);
     make_readable(&namespaces[1]);
@@ -231,13 +298,22 @@ fn an_instance_without_a_port_is_written_only_once() {
     let wanted = wanted(&options, headless, &[slice("a", &["10.0.0.1"])]);
     // The catalog omits a port of 0.
     let stored = serde_json::to_vec(&NodeService::from(only_instance(&wanted))).unwrap();
-    assert_eq!(serde_json::from_slice::<Value>(&stored).unwrap().get("Port"), None);
+    assert_eq!(
+        serde_json::from_slice::<Value>(&stored)
+            .unwrap()
+            .get("Port"),
+        None
+    );
     let read = Instance::from(serde_json::from_slice::<NodeService>(&stored).unwrap());
     assert!(changes(&SortedMap::from_iter([(read.id.clone(), read)]), &wanted).is_empty());
 }
 
 fn remarks(wanted: &Wanted<'_>) -> Vec<Remark> {
-    wanted.remarks.iter().map(|(_, remark)| remark.clone()).collect()
+    wanted
+        .remarks
+        .iter()
+        .map(|(_, remark)| remark.clone())
+        .collect()
 }
 
 #[test]
@@ -247,38 +323,63 @@ fn empty_annotations_change_nothing() {
     let wanted = annotated(&options, &empty);
     assert_eq!(wanted.instances, annotated(&options, &[]).instances);
     assert!(wanted.problems.is_empty() && wanted.remarks.is_empty());
-    assert_eq!(only_instance(&annotated(&options, &[("meta-a", "")])).meta["a"], "");
+    assert_eq!(
+        only_instance(&annotated(&options, &[("meta-a", "")])).meta["a"],
+        ""
+    );
 }
 
 #[test]
 fn unusable_metadata_is_left_out_with_a_remark() {
     let options = options();
     let long = "v".repeat(513);
-    let invalid = |key: &str| Remark::InvalidMeta { key: key.to_owned() };
+    let invalid = |key: &str| Remark::InvalidMeta {
+        key: key.to_owned(),
+    };
     for (annotation, expected) in [
         (("meta-a.b", "c"), invalid("a.b")),
         (("meta-consul-a", "c"), invalid("consul-a")),
         (("meta-a", &long), invalid("a")),
-        (("meta-port-http", "1"), Remark::OwnMeta { key: "port-http".to_owned() }),
+        (
+            ("meta-port-http", "1"),
+            Remark::OwnMeta {
+                key: "port-http".to_owned(),
+            },
+        ),
     ] {
         let wanted = annotated(&options, &[annotation]);
         assert_eq!(wanted.instances, annotated(&options, &[]).instances);
         assert_eq!(remarks(&wanted), [expected]);
     }
     let names = Vec::from_iter((0..64).map(|number| format!("meta-a{number}")));
-    let wanted = annotated(&options, &Vec::from_iter(names.iter().map(|name| (&**name, ""))));
+    let wanted = annotated(
+        &options,
+        &Vec::from_iter(names.iter().map(|name| (&**name, ""))),
+    );
     let instance = only_instance(&wanted);
-    assert_eq!((instance.meta.len(), instance.cluster()), (64, Some("prod")));
+    assert_eq!(
+        (instance.meta.len(), instance.cluster()),
+        (64, Some("prod"))
+    );
     assert_eq!(remarks(&wanted), [Remark::TooMuchMeta]);
 }
 
 #[test]
 fn an_unknown_annotation_is_named_unless_the_service_opts_out() {
-    let options = Options { syncs_by_default: false, ..options() };
+    let options = Options {
+        syncs_by_default: false,
+        ..options()
+    };
     for (sync, is_named) in [("true", true), ("", true), ("false", false)] {
         let wanted = wanted(&options, service(&[("sync", sync), ("tag", "a")]), &[]);
-        let remark = Remark::UnknownAnnotation { name: "service-tag".to_owned() };
-        assert_eq!(remarks(&wanted), Vec::from_iter(is_named.then_some(remark)), "{sync}");
+        let remark = Remark::UnknownAnnotation {
+            name: "service-tag".to_owned(),
+        };
+        assert_eq!(
+            remarks(&wanted),
+            Vec::from_iter(is_named.then_some(remark)),
+            "{sync}"
+        );
     }
 }
 
@@ -304,23 +405,45 @@ fn registered(addresses: Addresses, service: Value) -> (Vec<String>, Vec<Remark>
         slice["endpoints"][number]["conditions"] = json!({ "ready": node != "idle" });
     }
     let node = |name: &str, addresses: &[(&str, &str)]| {
-        let entries = addresses.iter().map(|(kind, ip)| json!({ "type": kind, "address": ip }));
+        let entries = addresses
+            .iter()
+            .map(|(kind, ip)| json!({ "type": kind, "address": ip }));
         let status = json!({ "addresses": Value::from_iter(entries) });
         json!({ "metadata": { "name": name }, "status": status })
     };
     let nodes = objects(&[
-        node("both", &[("Hostname", "a"), ("InternalIP", "10.1.0.1"), ("ExternalIP", "192.0.2.9")]),
-        node("inner", &[("InternalIP", "10.1.0.2"), ("InternalIP", "fd00::2")]),
+        node(
+            "both",
+            &[
+                ("Hostname", "a"),
+                ("InternalIP", "10.1.0.1"),
+                ("ExternalIP", "192.0.2.9"),
+            ],
+        ),
+        node(
+            "inner",
+            &[("InternalIP", "10.1.0.2"), ("InternalIP", "fd00::2")],
+        ),
         node("idle", &[("InternalIP", "10.1.0.3")]),
     ]);
-    let options = Options { addresses, ..options() };
+    let options = Options {
+        addresses,
+        ..options()
+    };
     let mut wanted = Wanted::new(&options, "prod");
     wanted.add(&objects(&[service]), &objects(&[slice]), Some(&nodes));
     assert!(wanted.problems.is_empty());
-    let shown = |Instance { address, port, meta, .. }: &Instance| {
-        format!("{address}:{port} {}", meta["port-admin"])
-    };
-    (wanted.instances.values().map(shown).collect(), remarks(&wanted))
+    let shown =
+        |Instance {
+             address,
+             port,
+             meta,
+             ..
+         }: &Instance| { format!("{address}:{port} {}", meta["port-admin"]) };
+    (
+        wanted.instances.values().map(shown).collect(),
+        remarks(&wanted),
+    )
 }
 
 fn with_external_ip(mut service: Value) -> Value {
@@ -340,22 +463,49 @@ fn pods_are_registered_by_default_with_a_remark_where_consul_differs() {
         (with_external_ip(exposed("ClusterIP", "")), true),
     ] {
         let remarks = Vec::from_iter(differs.then_some(Remark::DiffersFromConsul));
-        assert_eq!(registered(Addresses::Unset, service.clone()), (pods.clone(), remarks));
-        assert_eq!(registered(Addresses::Pods, service), (pods.clone(), Vec::new()));
+        assert_eq!(
+            registered(Addresses::Unset, service.clone()),
+            (pods.clone(), remarks)
+        );
+        assert_eq!(
+            registered(Addresses::Pods, service),
+            (pods.clone(), Vec::new())
+        );
     }
 }
 
 #[test]
 fn the_addresses_of_consul_depend_on_the_type() {
     for (service, expected) in [
-        (exposed("ClusterIP", "80"), "10.0.0.1:80 9090, 10.0.0.2:80 9090, 10.0.0.3:80 9090"),
-        (exposed("LoadBalancer", ""), "192.0.2.1:80 81, lb.test:80 81"),
-        (exposed("LoadBalancer", "admin"), "192.0.2.1:81 81, lb.test:81 81"),
-        (exposed("NodePort", ""), "10.1.0.2:30080 30081, 192.0.2.9:30080 30081"),
-        (exposed("NodePort", "admin"), "10.1.0.2:30081 30081, 192.0.2.9:30081 30081"),
-        (exposed("NodePort", "81"), "10.1.0.2:81 30081, 192.0.2.9:81 30081"),
+        (
+            exposed("ClusterIP", "80"),
+            "10.0.0.1:80 9090, 10.0.0.2:80 9090, 10.0.0.3:80 9090",
+        ),
+        (
+            exposed("LoadBalancer", ""),
+            "192.0.2.1:80 81, lb.test:80 81",
+        ),
+        (
+            exposed("LoadBalancer", "admin"),
+            "192.0.2.1:81 81, lb.test:81 81",
+        ),
+        (
+            exposed("NodePort", ""),
+            "10.1.0.2:30080 30081, 192.0.2.9:30080 30081",
+        ),
+        (
+            exposed("NodePort", "admin"),
+            "10.1.0.2:30081 30081, 192.0.2.9:30081 30081",
+        ),
+        (
+            exposed("NodePort", "81"),
+            "10.1.0.2:81 30081, 192.0.2.9:81 30081",
+        ),
         (with_external_ip(exposed("NodePort", "")), "192.0.2.7:80 81"),
-        (with_external_ip(exposed("LoadBalancer", "7000")), "192.0.2.7:7000 81"),
+        (
+            with_external_ip(exposed("LoadBalancer", "7000")),
+            "192.0.2.7:7000 81",
+        ),
     ] {
         let (instances, remarks) = registered(CONSUL, service);
         assert_eq!((&*instances.join(", "), remarks), (expected, Vec::new()));
@@ -367,7 +517,12 @@ fn a_node_without_the_chosen_address_is_named() {
     let with = |choice| registered(Addresses::Consul(choice), exposed("NodePort", ""));
     let (instances, remarks) = with(NodeAddressChoice::ExternalOnly);
     assert_eq!(instances, ["192.0.2.9:30080 30081"]);
-    assert_eq!(remarks, [Remark::NoNodeAddress { node: "inner".to_owned() }]);
+    assert_eq!(
+        remarks,
+        [Remark::NoNodeAddress {
+            node: "inner".to_owned()
+        }]
+    );
     let (instances, _) = with(NodeAddressChoice::InternalOnly);
     assert_eq!(instances, ["10.1.0.1:30080 30081", "10.1.0.2:30080 30081"]);
 }
@@ -381,9 +536,14 @@ fn a_node_port_gets_an_address_in_the_family_of_its_service() {
     };
     let (instances, remarks) = with(json!(["IPv6"]));
     assert_eq!(instances, ["fd00::2:30080 30081"]);
-    assert!(remarks.contains(&Remark::NoNodeAddress { node: "both".to_owned() }));
+    assert!(remarks.contains(&Remark::NoNodeAddress {
+        node: "both".to_owned()
+    }));
     for families in [json!(["IPv4"]), json!(["IPv6", "IPv4"])] {
-        assert_eq!(with(families).0, ["10.1.0.2:30080 30081", "192.0.2.9:30080 30081"]);
+        assert_eq!(
+            with(families).0,
+            ["10.1.0.2:30080 30081", "192.0.2.9:30080 30081"]
+        );
     }
 }
 
@@ -394,16 +554,28 @@ fn a_service_without_an_address_is_named() {
         (CONSUL, "ExternalName", Remark::ExternalName),
         (CONSUL, "LoadBalancer", Remark::NoLoadBalancer),
     ] {
-        let (options, mut service) = (Options { addresses, ..options() }, service(&[]));
+        let (options, mut service) = (
+            Options {
+                addresses,
+                ..options()
+            },
+            service(&[]),
+        );
         service["spec"]["type"] = json!(kind);
         let wanted = wanted(&options, service, &[]);
-        assert_eq!((wanted.instances.len(), remarks(&wanted)), (0, vec![expected]));
+        assert_eq!(
+            (wanted.instances.len(), remarks(&wanted)),
+            (0, vec![expected])
+        );
     }
 }
 
 #[test]
 fn only_a_service_with_node_ports_keeps_its_instances_while_the_nodes_are_unknown() {
-    let options = Options { addresses: CONSUL, ..options() };
+    let options = Options {
+        addresses: CONSUL,
+        ..options()
+    };
     let before = annotated(&options, &[]).instances;
     assert!(changes(&before, &wanted(&options, exposed("NodePort", ""), &[])).is_empty());
     let after = wanted(&options, exposed("ClusterIP", ""), &[]);

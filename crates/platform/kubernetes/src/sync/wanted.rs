@@ -54,15 +54,21 @@ impl<'a> Wanted<'a> {
     ) {
         let mut by_service: HashMap<(&str, &str), Vec<&EndpointSlice>> = HashMap::new();
         for slice in slices.values() {
-            let name = (&*slice.metadata.namespace, &*slice.metadata.labels.service_name);
+            let name = (
+                &*slice.metadata.namespace,
+                &*slice.metadata.labels.service_name,
+            );
             by_service.entry(name).or_default().push(slice);
         }
         // The order of the names decides between instances with the same id.
         for (name, service) in services {
-            let slices = by_service.remove(&(&*name.namespace, &*name.name)).unwrap_or_default();
+            let slices = by_service
+                .remove(&(&*name.namespace, &*name.name))
+                .unwrap_or_default();
             let mut remarks = Vec::new();
             self.add_service(name, service, &slices, nodes, &mut remarks);
-            self.remarks.extend(remarks.into_iter().map(|remark| (name.clone(), remark)));
+            self.remarks
+                .extend(remarks.into_iter().map(|remark| (name.clone(), remark)));
         }
     }
 
@@ -75,8 +81,12 @@ impl<'a> Wanted<'a> {
     pub fn keeps(&self, instance: &Instance) -> bool {
         self.instances.contains_key(&instance.id)
             || self.kept_namespaces.contains(instance.namespace())
-            || instance.endpoint_id().is_some_and(|id| self.kept_endpoints.contains(id))
-            || instance.source().is_some_and(|name| self.waiting_for_nodes.contains(&name))
+            || instance
+                .endpoint_id()
+                .is_some_and(|id| self.kept_endpoints.contains(id))
+            || instance
+                .source()
+                .is_some_and(|name| self.waiting_for_nodes.contains(&name))
     }
 
     /// True if the instance is from this cluster, and from a namespace that this sync follows.
@@ -105,7 +115,12 @@ impl<'a> Wanted<'a> {
             return;
         }
         let (chosen_port, addresses) = (annotations.port(), self.options.addresses);
-        let source = TargetSource { service, slices, chosen_port, addresses };
+        let source = TargetSource {
+            service,
+            slices,
+            chosen_port,
+            addresses,
+        };
         let Some(targets) = source.targets(nodes, remarks) else {
             self.waiting_for_nodes.insert(name.clone());
             return;
@@ -128,9 +143,14 @@ impl<'a> Wanted<'a> {
             };
             self.instances.insert(instance.id.clone(), instance);
         }
-        let mistake = template.err().or(lacks_port.then_some(ServiceError::NoSuchPort));
+        let mistake = template
+            .err()
+            .or(lacks_port.then_some(ServiceError::NoSuchPort));
         self.problems
-            .extend(mistake.map(|why| Problem::InvalidService { service: name.clone(), why }));
+            .extend(mistake.map(|why| Problem::InvalidService {
+                service: name.clone(),
+                why,
+            }));
     }
 
     /// What the annotations say about each instance of a service.
@@ -140,7 +160,9 @@ impl<'a> Wanted<'a> {
         annotations: &ServiceAnnotations<'_>,
         remarks: &mut Vec<Remark>,
     ) -> Result<Instance, ServiceError> {
-        let service = annotations.name().map_or_else(|| self.default_name(name), String::from);
+        let service = annotations
+            .name()
+            .map_or_else(|| self.default_name(name), String::from);
         if service.eq_ignore_ascii_case("consul") {
             return Err(ServiceError::ReservedName);
         }
@@ -150,7 +172,10 @@ impl<'a> Wanted<'a> {
         }
         let mut tags = vec!["k8s".to_owned()];
         tags.extend(annotations.tags());
-        let weights = Weights { passing: weight.value.into(), warning: 1 };
+        let weights = Weights {
+            passing: weight.value.into(),
+            warning: 1,
+        };
         Ok(Instance {
             service,
             tags,
@@ -183,7 +208,9 @@ impl<'a> Wanted<'a> {
             (NAMESPACE_KEY, &name.namespace),
         ];
         let own = marks.iter().chain(&target.origin);
-        let mut meta: TextMap = own.map(|&(key, value)| (key.into(), value.into())).collect_map();
+        let mut meta: TextMap = own
+            .map(|&(key, value)| (key.into(), value.into()))
+            .collect_map();
         let named = target.ports.iter().filter(|(name, _)| !name.is_empty());
         let ports = named.map(|(name, number)| (format!("port-{name}"), number.to_string()));
         for (key, value) in ports.chain(annotated.clone()) {

@@ -19,8 +19,12 @@ pub const SECRET: &str = "11111111-2222-3333-4444-555555555555";
 const DECISIONS: u32 = 1_000_000;
 
 fn rules() -> Vec<Rule> {
-    let keys =
-        (0..98).map(|team| Resource::Key.write(&format!("teams/{team}/")).and_below().rule());
+    let keys = (0..98).map(|team| {
+        Resource::Key
+            .write(&format!("teams/{team}/"))
+            .and_below()
+            .rule()
+    });
     keys.chain([Resource::Node, Resource::Service].map(|kind| kind.read("").and_below().rule()))
         .collect()
 }
@@ -30,8 +34,13 @@ pub fn key(number: usize) -> String {
 }
 
 pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
-    let authorizer =
-        Authorizer::new(&[NamedRules { name: "p".into(), rules: rules().into() }], false);
+    let authorizer = Authorizer::new(
+        &[NamedRules {
+            name: "p".into(),
+            rules: rules().into(),
+        }],
+        false,
+    );
     let (keys, began) = (Vec::from_iter((0..1000).map(key)), Instant::now());
     for key in keys.iter().cycle().take(DECISIONS as usize) {
         black_box(authorizer.allows(Resource::Key.read(key)));
@@ -44,7 +53,10 @@ pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
 
     let folder = tempfile::tempdir()?;
     let command = |name| AgentCommand::server(&options.program, &folder.path().join(name));
-    let (open, closed) = (command("open").start()?, command("closed").config(ACL).start()?);
+    let (open, closed) = (
+        command("open").start()?,
+        command("closed").config(ACL).start()?,
+    );
     create_token(&closed)?;
     fill(&open).await?;
     fill(&closed).await?;
@@ -61,7 +73,10 @@ pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
                 .await
                 .map(|load| load.rate)
         };
-        let (first, with) = (rate(&open).await?, rate(&closed).await? + rate(&closed).await?);
+        let (first, with) = (
+            rate(&open).await?,
+            rate(&closed).await? + rate(&closed).await?,
+        );
         report.note(format!("{what}, with access control"), "/s", with / 2.0);
         report.note(
             format!("{what}, of the rate without"),
@@ -89,12 +104,19 @@ pub fn create_token(agent: &Agent) -> Result<()> {
 async fn fill(agent: &Agent) -> Result<()> {
     let request = |number: usize| {
         let (path, body) = match number {
-            0..1000 => {
-                ("catalog/register".to_owned(), instance(number / 100, number % 100, "passing"))
-            }
+            0..1000 => (
+                "catalog/register".to_owned(),
+                instance(number / 100, number % 100, "passing"),
+            ),
             _ => (format!("kv/{}", key(number)), vec![b'a'; 256]),
         };
-        Request { method: "PUT", path: format!("/v1/{path}?token=root"), body }
+        Request {
+            method: "PUT",
+            path: format!("/v1/{path}?token=root"),
+            body,
+        }
     };
-    load::run(agent.http, 64, Until::Sent(2000), request).await.map(drop)
+    load::run(agent.http, 64, Until::Sent(2000), request)
+        .await
+        .map(drop)
 }

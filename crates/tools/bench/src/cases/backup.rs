@@ -18,7 +18,11 @@ use crate::load::{self, Request, Until};
 const REPEATS: usize = 5;
 
 pub async fn usual(options: &Options, report: &mut Report) -> Result<()> {
-    Source::fill(options.size(100_000), options).await?.measure(options, report).await.map(drop)
+    Source::fill(options.size(100_000), options)
+        .await?
+        .measure(options, report)
+        .await
+        .map(drop)
 }
 
 /// Measures both sizes in turns, so that a change of the machine's speed affects both.
@@ -50,15 +54,31 @@ impl Source {
         server.first_write()?;
         load::run(server.http, 64, Until::Sent(keys), put).await?;
         load::run(server.http, 64, Until::Sent(keys / 2), register).await?;
-        Ok(Source { keys, server, folder })
+        Ok(Source {
+            keys,
+            server,
+            folder,
+        })
     }
 
     /// Returns the seconds of a save and of a restore.
     async fn measure(&self, options: &Options, report: &mut Report) -> Result<(f64, f64)> {
-        let (Source { keys, server: source, .. }, folder) = (self, TempDir::new_in(&self.folder)?);
+        let (
+            Source {
+                keys,
+                server: source,
+                ..
+            },
+            folder,
+        ) = (self, TempDir::new_in(&self.folder)?);
         let snapshot = |verb, agent: &Agent| {
             let mut run = command(&options.program);
-            run.args(["snapshot", verb, &format!("-http-addr={}", agent.http), "backup.snap"]);
+            run.args([
+                "snapshot",
+                verb,
+                &format!("-http-addr={}", agent.http),
+                "backup.snap",
+            ]);
             run.current_dir(&folder).stdout(Stdio::null()).spawn()
         };
         let mut note =
@@ -72,7 +92,9 @@ impl Source {
         let (began, mut save) = (Instant::now(), snapshot("save", source)?);
         while save.try_wait()?.is_none() {
             let sent = Instant::now();
-            writer.send("PUT", "/v1/kv/writer", format!("{sent:?}").as_bytes())?.good()?;
+            writer
+                .send("PUT", "/v1/kv/writer", format!("{sent:?}").as_bytes())?
+                .good()?;
             (pause, peak) = (pause.max(sent.elapsed()), peak.max(mib(source, "VmRSS")?));
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -85,14 +107,21 @@ impl Source {
 
         let servers = cluster(&options.program, folder.path())?;
         let began = Instant::now();
-        ensure!(snapshot("restore", &servers[0])?.wait()?.success(), "the restore failed");
+        ensure!(
+            snapshot("restore", &servers[0])?.wait()?.success(),
+            "the restore failed"
+        );
         for server in &servers {
             wait_until("the keys", || server.get("/v1/kv/0/0?stale").map(drop))?;
         }
         let restored = began.elapsed().as_secs_f64();
         note("restore into three servers", "s", restored);
         for server in &servers {
-            note("memory for the restore", "MiB", mib(server, "VmHWM")? - state);
+            note(
+                "memory for the restore",
+                "MiB",
+                mib(server, "VmHWM")? - state,
+            );
         }
         Ok((saved, restored))
     }
@@ -112,24 +141,41 @@ pub(super) async fn await_idle(server: &Agent) -> Result<()> {
 
 fn cluster(program: &Path, folder: &Path) -> Result<Vec<Agent>> {
     let commands = AgentCommand::cluster(program, folder, 3);
-    let mut servers = commands.iter().map(AgentCommand::spawn).collect::<Result<Vec<_>>>()?;
-    servers.iter_mut().try_for_each(|server| server.first_write().map(drop))?;
+    let mut servers = commands
+        .iter()
+        .map(AgentCommand::spawn)
+        .collect::<Result<Vec<_>>>()?;
+    servers
+        .iter_mut()
+        .try_for_each(|server| server.first_write().map(drop))?;
     Ok(servers)
 }
 
 fn put(number: usize) -> Request {
     let path = format!("/v1/kv/{}/{number}", number % 100);
-    Request { method: "PUT", path, body: value(number) }
+    Request {
+        method: "PUT",
+        path,
+        body: value(number),
+    }
 }
 
 /// 256 hexadecimal digits, which compress no better than usual settings.
 pub(super) fn value(number: usize) -> Vec<u8> {
-    let word =
-        |at: usize| format!("{:016x}", (16 * number + at).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let word = |at: usize| {
+        format!(
+            "{:016x}",
+            (16 * number + at).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        )
+    };
     (0..16).map(word).collect::<String>().into_bytes()
 }
 
 fn register(number: usize) -> Request {
     let body = instance(number / 10, number % 10, "passing");
-    Request { method: "PUT", path: "/v1/catalog/register".into(), body }
+    Request {
+        method: "PUT",
+        path: "/v1/catalog/register".into(),
+        body,
+    }
 }

@@ -30,9 +30,17 @@ async fn health(instances: usize, options: &Options, report: &mut Report) -> Res
     let mut changer = server.connect().await?;
     let changing = tokio::spawn(async move {
         for round in 0.. {
-            let status = if (round / SERVICES).is_multiple_of(2) { "warning" } else { "passing" };
+            let status = if (round / SERVICES).is_multiple_of(2) {
+                "warning"
+            } else {
+                "passing"
+            };
             let body = instance(round % SERVICES, 0, status);
-            if changer.ask("PUT", "/v1/catalog/register", &body).await.is_err() {
+            if changer
+                .ask("PUT", "/v1/catalog/register", &body)
+                .await
+                .is_err()
+            {
                 return;
             }
             tokio::time::sleep(CHANGE_EVERY).await;
@@ -81,17 +89,30 @@ pub async fn register_at_agent(options: &Options, report: &mut Report) -> Result
         .into_bytes(),
     })
     .await?;
-    report.note(format!("{most} services by one agent, answered"), "s", seconds(started));
+    report.note(
+        format!("{most} services by one agent, answered"),
+        "s",
+        seconds(started),
+    );
     let mut asker = server.connect().await?;
     loop {
-        let answer = asker.ask("GET", "/v1/catalog/node-services/node1", b"").await?.good()?;
-        let found = String::from_utf8_lossy(&answer.body).matches("\"Service\":\"a").count();
+        let answer = asker
+            .ask("GET", "/v1/catalog/node-services/node1", b"")
+            .await?
+            .good()?;
+        let found = String::from_utf8_lossy(&answer.body)
+            .matches("\"Service\":\"a")
+            .count();
         if found >= most || started.elapsed() > VISIBLE_MAX {
             break;
         }
         tokio::time::sleep(POLL).await;
     }
-    report.note(format!("{most} services by one agent, all in the catalog"), "s", seconds(started));
+    report.note(
+        format!("{most} services by one agent, all in the catalog"),
+        "s",
+        seconds(started),
+    );
     Ok(())
 }
 
@@ -114,11 +135,16 @@ pub async fn memory(options: &Options, report: &mut Report) -> Result<()> {
 
 /// Registers services `s0`, `s1`, ... with so many instances each.
 pub async fn bulk_register(server: &Server, services: usize, instances: usize) -> Result<()> {
-    load::run(server.http, 64, Until::Sent(services * instances), move |number| Request {
-        method: "PUT",
-        path: "/v1/catalog/register".into(),
-        body: instance(number / instances, number % instances, "passing"),
-    })
+    load::run(
+        server.http,
+        64,
+        Until::Sent(services * instances),
+        move |number| Request {
+            method: "PUT",
+            path: "/v1/catalog/register".into(),
+            body: instance(number / instances, number % instances, "passing"),
+        },
+    )
     .await?;
     Ok(())
 }

@@ -43,7 +43,10 @@ async fn measure(
     load::run(agent.http, 64, Until::Sent(all), move |number| {
         let path = match number.checked_sub(checks) {
             None => format!("good/{number}"),
-            Some(at) => format!("{}/{at}", bad.get(at % bad.len()).copied().unwrap_or_default()),
+            Some(at) => format!(
+                "{}/{at}",
+                bad.get(at % bad.len()).copied().unwrap_or_default()
+            ),
         };
         register(number, port, &path)
     })
@@ -80,12 +83,21 @@ fn register(number: usize, port: u16, path: &str) -> Request {
         number / 10
     );
     let path = "/v1/agent/service/register".into();
-    Request { method: "PUT", path, body: body.into_bytes() }
+    Request {
+        method: "PUT",
+        path,
+        body: body.into_bytes(),
+    }
 }
 
 /// The requests at the target: paths and times.
 async fn seen(target: &Server) -> Result<Vec<(String, Duration)>> {
-    let answer = target.connect().await?.ask("GET", "/seen", b"").await?.good()?;
+    let answer = target
+        .connect()
+        .await?
+        .ask("GET", "/seen", b"")
+        .await?
+        .good()?;
     let text = String::from_utf8(answer.body)?;
     let lines = text.lines().map(|line| {
         let (path, us) = line.rsplit_once(' ').context("a strange line")?;

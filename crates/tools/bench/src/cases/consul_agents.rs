@@ -43,7 +43,11 @@ pub async fn watchers(options: &Options, report: &mut Report) -> Result<()> {
         let of_consul = millis(over_rpc(&server, &command, count, of_agent).await? / CHANGES);
         let name = format!("{name}: Consul's agents with {of_agent} each");
         report.note(name.clone(), "ms", of_consul);
-        report.note(format!("{name}, ratio to HTTP"), "x", of_consul / own.max(1.0));
+        report.note(
+            format!("{name}, ratio to HTTP"),
+            "x",
+            of_consul / own.max(1.0),
+        );
     }
     Ok(())
 }
@@ -81,8 +85,12 @@ async fn over_rpc(
         socket.set_nodelay(true)?;
         let mut agent = ConsulAgent::new(socket)?;
         // A server accepts only a few handshakes at a time from one address.
-        agent.call("Status.Ping", &json!({}))?.map_err(|error| anyhow!(error))?;
-        let streams = (0..of_agent).map(|_| agent.open()).collect::<Result<Vec<_>>>()?;
+        agent
+            .call("Status.Ping", &json!({}))?
+            .map_err(|error| anyhow!(error))?;
+        let streams = (0..of_agent)
+            .map(|_| agent.open())
+            .collect::<Result<Vec<_>>>()?;
         for stream in &streams {
             agent.send(*stream, method, &arguments(&json!(0)))?;
         }
@@ -95,8 +103,10 @@ async fn over_rpc(
             for stream in streams {
                 if first.is_empty() {
                     let (reply, bytes) = agent.reply_with_bytes(*stream)?;
-                    (index, first) =
-                        (reply.map_err(|error| anyhow!(error))?["Index"].take(), bytes);
+                    (index, first) = (
+                        reply.map_err(|error| anyhow!(error))?["Index"].take(),
+                        bytes,
+                    );
                 } else {
                     agent.expect_bytes(*stream, &first)?;
                 }

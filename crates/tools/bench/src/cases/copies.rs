@@ -19,19 +19,28 @@ use crate::Options;
 const CHANGES: usize = 1001;
 
 pub async fn one_token(options: &Options, report: &mut Report) -> Result<()> {
-    let mut pairs = [Pair::new(options.size(1_000))?, Pair::new(options.size(100_000))?];
+    let mut pairs = [
+        Pair::new(options.size(1_000))?,
+        Pair::new(options.size(100_000))?,
+    ];
     let mut times = [Vec::new(), Vec::new()];
     for change in 0..CHANGES {
         for (pair, times) in pairs.iter_mut().zip(&mut times) {
             times.push(pair.change_token(change)?);
         }
     }
-    let names = pairs.each_ref().map(|pair| format!("copying one token of {}", pair.tokens));
+    let names = pairs
+        .each_ref()
+        .map(|pair| format!("copying one token of {}", pair.tokens));
     for (name, mut times) in names.iter().zip(times) {
         times.sort();
         report.note(name, "µs", times[CHANGES / 2].as_secs_f64() * 1e6);
     }
-    report.note_ratio("copying one token, with 100 times as many", &names[1], &names[0]);
+    report.note_ratio(
+        "copying one token, with 100 times as many",
+        &names[1],
+        &names[0],
+    );
     Ok(())
 }
 
@@ -48,7 +57,10 @@ impl Pair {
     fn new(tokens: usize) -> Result<Pair> {
         let (mut source, mut copy, primary) = (cluster(1)?, cluster(2)?, "east".to_owned());
         for number in 0..tokens {
-            write(&mut source, Command::Acl(AclCommand::Create(token(number).into())));
+            write(
+                &mut source,
+                Command::Acl(AclCommand::Create(token(number).into())),
+            );
         }
         let settings = Settings {
             datacenter: "west".to_owned(),
@@ -68,25 +80,49 @@ impl Pair {
             is_taking_over: false,
         };
         let checked_at = copy.view().copies().arranged_at();
-        let start = Arrangement { checked_at, ownership: Some(ownership), streams: [].into() };
-        write(&mut copy, Command::Copies(CopyCommand::Arrange(start).into()));
+        let start = Arrangement {
+            checked_at,
+            ownership: Some(ownership),
+            streams: [].into(),
+        };
+        write(
+            &mut copy,
+            Command::Copies(CopyCommand::Arrange(start).into()),
+        );
         let step = Arranger::default().step(site(&settings, &copy.view()), None, false);
-        let ArrangeStep::Write(streams) = step else { bail!("the secondary adds no stream") };
+        let ArrangeStep::Write(streams) = step else {
+            bail!("the secondary adds no stream")
+        };
         write(&mut copy, streams);
-        let mut pair = Pair { tokens, source, copy, settings, follower };
+        let mut pair = Pair {
+            tokens,
+            source,
+            copy,
+            settings,
+            follower,
+        };
         pair.follow()?;
         Ok(pair)
     }
 
     /// Returns the time until the copy has the change. The changes spread over all tokens.
     fn change_token(&mut self, change: usize) -> Result<Duration> {
-        let row = AclRow { description: change.to_string(), ..token(change * 7919 % self.tokens) };
-        write(&mut self.source, Command::Acl(AclCommand::Update(row.clone().into())));
+        let row = AclRow {
+            description: change.to_string(),
+            ..token(change * 7919 % self.tokens)
+        };
+        write(
+            &mut self.source,
+            Command::Acl(AclCommand::Update(row.clone().into())),
+        );
         let began = Instant::now();
         self.follow()?;
         let (took, view) = (began.elapsed(), self.copy.view());
         let copied = view.acl().get(AclKind::Token, &row.id);
-        ensure!(copied.is_some_and(|it| it.description == row.description), "a change is lost");
+        ensure!(
+            copied.is_some_and(|it| it.description == row.description),
+            "a change is lost"
+        );
         Ok(took)
     }
 
@@ -99,7 +135,11 @@ impl Pair {
             input = match self.follower.step(site(&self.settings, &view), input) {
                 FollowStep::Ask(_, Some(_)) if has_stored => return Ok(()),
                 FollowStep::Ask(query, _) => {
-                    match self.source.view().body(&Query::Copies(query.into()), &Rights::All) {
+                    match self
+                        .source
+                        .view()
+                        .body(&Query::Copies(query.into()), &Rights::All)
+                    {
                         Body::Copies(Some(changes)) if changes.has_news => {
                             FollowInput::Changes(Some(changes))
                         }
@@ -107,7 +147,9 @@ impl Pair {
                     }
                 }
                 FollowStep::Store(commands) => {
-                    commands.into_iter().for_each(|command| write(&mut self.copy, command));
+                    commands
+                        .into_iter()
+                        .for_each(|command| write(&mut self.copy, command));
                     has_stored = true;
                     FollowInput::Stored(true)
                 }
@@ -119,22 +161,40 @@ impl Pair {
 
 fn site<'a>(settings: &'a Settings, view: &'a View) -> Site<'a> {
     let (now, random) = (Duration::ZERO, view.chain());
-    Site { settings, view, raft_id: 1, is_leader: true, now, wall_ms: 1, random }
+    Site {
+        settings,
+        view,
+        raft_id: 1,
+        is_leader: true,
+        now,
+        wall_ms: 1,
+        random,
+    }
 }
 
 fn cluster(number: usize) -> Result<Store> {
     let mut store = Store::default();
-    write(&mut store, Command::System(SystemCommand::ClusterId(id(0, number).parse()?)));
+    write(
+        &mut store,
+        Command::System(SystemCommand::ClusterId(id(0, number).parse()?)),
+    );
     write(&mut store, Command::System(SystemCommand::Level(LEVEL_MAX)));
     Ok(store)
 }
 
 fn write(store: &mut Store, command: Command) {
-    store.apply(&Entry { at: LogIndex(store.at().0 + 1), stamp: Stamp::default(), command });
+    store.apply(&Entry {
+        at: LogIndex(store.at().0 + 1),
+        stamp: Stamp::default(),
+        command,
+    });
 }
 
 fn token(number: usize) -> AclRow {
-    let details = TokenDetails { secret: id(2, number).as_str().into(), ..TokenDetails::default() };
+    let details = TokenDetails {
+        secret: id(2, number).as_str().into(),
+        ..TokenDetails::default()
+    };
     AclRow::new(&id(1, number), Details::Token(details))
 }
 

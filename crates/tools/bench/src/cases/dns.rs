@@ -32,7 +32,12 @@ pub async fn answers(options: &Options, report: &mut Report) -> Result<()> {
 /// A question for the service `s0`, with this count of answers in its header.
 pub fn question(qtype: u8, answers: u8) -> Vec<u8> {
     let header = [0, 1, 1, 0, 0, 1, 0, answers, 0, 0, 0, 0];
-    [&header[..], b"\x02s0\x07service\x06consul\0", &[0, qtype, 0, 1]].concat()
+    [
+        &header[..],
+        b"\x02s0\x07service\x06consul\0",
+        &[0, qtype, 0, 1],
+    ]
+    .concat()
 }
 
 /// The answers per second. Each client asks again as soon as it has one.

@@ -39,7 +39,13 @@ const KINDS: [DataKind; 6] = [
     DataKind {
         name: "instances",
         usual: 5_000,
-        create: |it| request("PUT", "catalog/register", instance(it / 10, it % 10, "passing")),
+        create: |it| {
+            request(
+                "PUT",
+                "catalog/register",
+                instance(it / 10, it % 10, "passing"),
+            )
+        },
         change: |number| change_instance(7, number),
         reads: &["health/service/s7?passing", "catalog/services"],
     },
@@ -67,7 +73,10 @@ const KINDS: [DataKind; 6] = [
         create: intention,
         change: |number| {
             let body = format!(r#"{{"Action":"allow","Description":"{number}"}}"#);
-            Request { body: body.into(), ..intention(7) }
+            Request {
+                body: body.into(),
+                ..intention(7)
+            }
         },
         reads: &[
             "connect/intentions/check?source=web&destination=s7",
@@ -93,8 +102,10 @@ const KINDS: [DataKind; 6] = [
 pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
     for kind in &KINDS {
         let usual = options.size(kind.usual);
-        let figures =
-            [measure(kind, usual, options).await?, measure(kind, 10 * usual, options).await?];
+        let figures = [
+            measure(kind, usual, options).await?,
+            measure(kind, 10 * usual, options).await?,
+        ];
         note(&format!("{usual} {}", kind.name), figures, report);
     }
     for (path, usual, what) in [
@@ -105,13 +116,19 @@ pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
     ] {
         note(
             &format!("{path} with {usual} {what}"),
-            [of_path(path, usual, options).await?, of_path(path, 10 * usual, options).await?],
+            [
+                of_path(path, usual, options).await?,
+                of_path(path, 10 * usual, options).await?,
+            ],
             report,
         );
     }
     note(
         "3 datacenters",
-        [datacenters(3, options).await?, datacenters(30, options).await?],
+        [
+            datacenters(3, options).await?,
+            datacenters(30, options).await?,
+        ],
         report,
     );
     Ok(())
@@ -123,13 +140,19 @@ pub(super) type Figures = Vec<(&'static str, &'static str, f64)>;
 pub(super) fn note(name: &str, [usual, tenfold]: [Figures; 2], report: &mut Report) {
     for ((what, unit, usual), (.., tenfold)) in usual.into_iter().zip(tenfold) {
         report.note(format!("{name}: {what}"), unit, usual);
-        report.note(format!("{name}: {what}, with ten times as many"), "x", tenfold / usual);
+        report.note(
+            format!("{name}: {what}, with ten times as many"),
+            "x",
+            tenfold / usual,
+        );
     }
 }
 
 async fn measure(kind: &DataKind, count: usize, options: &Options) -> Result<Figures> {
     let data = data_directory()?;
-    let server = AgentCommand::server(&options.program, data.path()).config(ACL).start()?;
+    let server = AgentCommand::server(&options.program, data.path())
+        .config(ACL)
+        .start()?;
     create_token(&server)?;
     let (before, began) = (mib(&server, "RssAnon")?, Instant::now());
     load::run(server.http, 32, Until::Sent(count), kind.create).await?;
@@ -199,7 +222,11 @@ async fn time_reads(
 pub(super) async fn time(connection: &mut Connection, request: Request) -> Result<Duration> {
     let (Request { method, path, body }, began) = (request, Instant::now());
     connection.send(method, &path, &body).await?;
-    connection.receive_and_discard().await?.good().with_context(|| format!("{method} {path}"))?;
+    connection
+        .receive_and_discard()
+        .await?
+        .good()
+        .with_context(|| format!("{method} {path}"))?;
     Ok(began.elapsed())
 }
 
@@ -218,7 +245,11 @@ pub(super) fn change_instance(service: usize, number: usize) -> Request {
 }
 
 pub(super) fn change_token(number: usize) -> Request {
-    request("PUT", &format!("acl/token/{ANONYMOUS_ID}"), format!(r#"{{"Description":"{number}"}}"#))
+    request(
+        "PUT",
+        &format!("acl/token/{ANONYMOUS_ID}"),
+        format!(r#"{{"Description":"{number}"}}"#),
+    )
 }
 
 fn token(number: usize) -> Request {
@@ -241,5 +272,9 @@ fn intention(number: usize) -> Request {
 
 pub(super) fn request(method: &'static str, path: &str, body: impl Into<Vec<u8>>) -> Request {
     let separator = if path.contains('?') { '&' } else { '?' };
-    Request { method, path: format!("/v1/{path}{separator}token=root"), body: body.into() }
+    Request {
+        method,
+        path: format!("/v1/{path}{separator}token=root"),
+        body: body.into(),
+    }
 }

@@ -22,7 +22,10 @@ const ROOMY: &str = "bytes=8000000000";
 const ROUND_PAUSE: Duration = Duration::from_millis(1100);
 
 pub async fn puts(options: &Options, report: &mut Report) -> Result<()> {
-    for (name, keys) in [("put of distinct keys", usize::MAX), ("put of 8 hot keys", HOT_KEYS)] {
+    for (name, keys) in [
+        ("put of distinct keys", usize::MAX),
+        ("put of 8 hot keys", HOT_KEYS),
+    ] {
         // In this order, a machine that becomes slower or faster favours neither.
         let order = [true, false, false, true];
         let order = &order[..if options.smoke { 2 } else { 4 }];
@@ -30,7 +33,11 @@ pub async fn puts(options: &Options, report: &mut Report) -> Result<()> {
         for has_history in order {
             let server = start(options, (!has_history).then_some(OFF)).await?;
             let found = measured(&server, CLIENTS, options, move |it| put(it % keys, it)).await?;
-            let sums = if *has_history { &mut with } else { &mut without };
+            let sums = if *has_history {
+                &mut with
+            } else {
+                &mut without
+            };
             *sums = [sums[0] + found.load.rate, sums[1] + found.cpu_us_each];
         }
         let runs = f64::from(u32::try_from(order.len() / 2)?);
@@ -54,8 +61,15 @@ pub async fn puts(options: &Options, report: &mut Report) -> Result<()> {
 
 /// 100,000 keys with 10 versions each. The newest value of a key is there without history too.
 pub async fn bytes(options: &Options, report: &mut Report) -> Result<()> {
-    let (keys, versions): (u32, u32) = if options.smoke { (1000, 2) } else { (100_000, 10) };
-    let servers = [start(options, Some(ROOMY)).await?, start(options, Some(OFF)).await?];
+    let (keys, versions): (u32, u32) = if options.smoke {
+        (1000, 2)
+    } else {
+        (100_000, 10)
+    };
+    let servers = [
+        start(options, Some(ROOMY)).await?,
+        start(options, Some(OFF)).await?,
+    ];
     for version in 0..versions as usize {
         for server in &servers {
             let request = move |key| put(key, version * keys as usize + key);
@@ -65,20 +79,46 @@ pub async fn bytes(options: &Options, report: &mut Report) -> Result<()> {
     }
     let [with, without] = &servers;
     let oldest = format!("{}?history", put(0, 0).path);
-    let history = with.connect().await?.ask("GET", &oldest, b"").await?.good()?.body;
-    let kept = String::from_utf8(history)?.matches(r#""Missing":false"#).count();
-    ensure!(kept == versions as usize, "a key has {kept} versions instead of {versions}");
+    let history = with
+        .connect()
+        .await?
+        .ask("GET", &oldest, b"")
+        .await?
+        .good()?
+        .body;
+    let kept = String::from_utf8(history)?
+        .matches(r#""Missing":false"#)
+        .count();
+    ensure!(
+        kept == versions as usize,
+        "a key has {kept} versions instead of {versions}"
+    );
     if !options.smoke {
         sleep(3 * SETTLE).await;
     }
-    let (name, all) = (format!("{keys} keys with {versions} versions"), f64::from(keys * versions));
+    let (name, all) = (
+        format!("{keys} keys with {versions} versions"),
+        f64::from(keys * versions),
+    );
     let (with, without) = (with.rss()?, without.rss()?);
     let old_values = f64::from(keys * (versions - 1) * VALUE_BYTES);
     report.note(format!("{name}: memory with history"), "MB", with / 1e6);
-    report.note(format!("{name}: memory without history"), "MB", without / 1e6);
-    report.note(format!("{name}: memory per version"), "B", (with - without) / all);
+    report.note(
+        format!("{name}: memory without history"),
+        "MB",
+        without / 1e6,
+    );
+    report.note(
+        format!("{name}: memory per version"),
+        "B",
+        (with - without) / all,
+    );
     let beyond = (with - without - old_values) / all;
-    report.note(format!("{name}: memory per version beyond its value"), "B", beyond);
+    report.note(
+        format!("{name}: memory per version beyond its value"),
+        "B",
+        beyond,
+    );
     Ok(())
 }
 
@@ -87,7 +127,12 @@ async fn start(options: &Options, limits: Option<&str>) -> Result<Server> {
     let server = Server::agent(&options.program, Mode::Durable)?;
     if let Some(limits) = limits {
         let path = format!("/v1/kv-limits/?{limits}");
-        server.connect().await?.ask("PUT", &path, b"").await?.good()?;
+        server
+            .connect()
+            .await?
+            .ask("PUT", &path, b"")
+            .await?
+            .good()?;
     }
     Ok(server)
 }
@@ -96,5 +141,9 @@ async fn start(options: &Options, limits: Option<&str>) -> Result<Server> {
 fn put(key: usize, number: usize) -> Request {
     let mut body = vec![b'v'; VALUE_BYTES as usize];
     body[..size_of::<usize>()].copy_from_slice(&number.to_le_bytes());
-    Request { method: "PUT", path: format!("/v1/kv/h/{key:08}"), body }
+    Request {
+        method: "PUT",
+        path: format!("/v1/kv/h/{key:08}"),
+        body,
+    }
 }

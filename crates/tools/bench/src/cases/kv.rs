@@ -55,10 +55,21 @@ pub async fn get(options: &Options, report: &mut Report) -> Result<()> {
 pub async fn list(options: &Options, report: &mut Report) -> Result<()> {
     let server = Server::agent(&options.program, Mode::Durable)?;
     fill(&server, "l", options.size(LISTED)).await?;
-    let request = |_| Request { method: "GET", path: "/v1/kv/l/?recurse".into(), body: Vec::new() };
+    let request = |_| Request {
+        method: "GET",
+        path: "/v1/kv/l/?recurse".into(),
+        body: Vec::new(),
+    };
     let measurement = measured(&server, 8, options, request).await?;
     drop(server);
-    against_bare("list of 1,000 keys, 8 clients", 8, measurement, options, report).await
+    against_bare(
+        "list of 1,000 keys, 8 clients",
+        8,
+        measurement,
+        options,
+        report,
+    )
+    .await
 }
 
 pub async fn memory(options: &Options, report: &mut Report) -> Result<()> {
@@ -103,7 +114,10 @@ pub async fn measured_on(
     let load = load::run_on(open, until, request).await?;
     let cpu = server.cpu()?.saturating_sub(before).as_secs_f64() * 1e6;
     let answers = load.rate * load.took.as_secs_f64();
-    Ok(Measured { cpu_us_each: cpu / answers, load })
+    Ok(Measured {
+        cpu_us_each: cpu / answers,
+        load,
+    })
 }
 
 /// Reports a load together with that of the bare server for bodies of the same size.
@@ -115,13 +129,29 @@ pub async fn against_bare(
     report: &mut Report,
 ) -> Result<()> {
     let bare = Server::bare(measurement.load.body_bytes)?;
-    let request = |_| Request { method: "GET", path: "/v1/kv/g".into(), body: Vec::new() };
+    let request = |_| Request {
+        method: "GET",
+        path: "/v1/kv/g".into(),
+        body: Vec::new(),
+    };
     let floor = measured(&bare, connections, options, request).await?;
     report.note(name, "/s", measurement.load.rate);
     report.note(format!("{name}: bare server"), "/s", floor.load.rate);
-    report.note(format!("{name}: ratio"), "x", measurement.load.rate / floor.load.rate);
-    report.note(format!("{name}: server CPU each"), "µs", measurement.cpu_us_each);
-    report.note(format!("{name}: CPU each of the bare server"), "µs", floor.cpu_us_each);
+    report.note(
+        format!("{name}: ratio"),
+        "x",
+        measurement.load.rate / floor.load.rate,
+    );
+    report.note(
+        format!("{name}: server CPU each"),
+        "µs",
+        measurement.cpu_us_each,
+    );
+    report.note(
+        format!("{name}: CPU each of the bare server"),
+        "µs",
+        floor.cpu_us_each,
+    );
     Ok(())
 }
 
@@ -155,7 +185,10 @@ fn key(folder: &str, number: usize) -> String {
 fn value(number: usize) -> Vec<u8> {
     let mut text = STANDARD.encode(number.to_le_bytes());
     while text.len() < VALUE_BYTES {
-        text.push_str(&format!("{:x}", number.wrapping_mul(0x9e37_79b9).wrapping_add(text.len())));
+        text.push_str(&format!(
+            "{:x}",
+            number.wrapping_mul(0x9e37_79b9).wrapping_add(text.len())
+        ));
     }
     text.truncate(VALUE_BYTES);
     text.into_bytes()

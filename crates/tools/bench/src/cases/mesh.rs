@@ -60,18 +60,31 @@ const CHANGES: [Change; 4] = [
             let service = sidecar("extra", 1, 20_000 + number, "");
             let body = format!(r#"{{"Node":"other","Address":"127.0.0.1","Service":{service}}}"#);
             // The catalog has another word for the name of a service.
-            put("catalog/register", body.replace(r#""Name""#, r#""Service""#))
+            put(
+                "catalog/register",
+                body.replace(r#""Name""#, r#""Service""#),
+            )
         },
         is_at_agent: false,
         affected: Some(PROXIES_PER_SERVICE * UPSTREAMS),
     },
     Change {
         name: "an instance at an agent",
-        request: |number| put("agent/service/register", sidecar("extra", 1, 20_000 + number, "")),
+        request: |number| {
+            put(
+                "agent/service/register",
+                sidecar("extra", 1, 20_000 + number, ""),
+            )
+        },
         is_at_agent: true,
         affected: Some(PROXIES_PER_SERVICE * UPSTREAMS),
     },
-    Change { name: "proxy-defaults", request: proxy_defaults, is_at_agent: false, affected: None },
+    Change {
+        name: "proxy-defaults",
+        request: proxy_defaults,
+        is_at_agent: false,
+        affected: None,
+    },
 ];
 
 /// One server, with the proxies on one client agent, and spread over 20.
@@ -81,9 +94,17 @@ pub async fn changes(options: &Options, report: &mut Report) -> Result<()> {
     for agents in [1, options.size(AGENTS)] {
         let usual = measure(proxies, agents, options).await?;
         let tenfold = measure(10 * proxies, agents, options).await?;
-        let layout = if agents == 1 { "one agent".to_owned() } else { format!("{agents} agents") };
+        let layout = if agents == 1 {
+            "one agent".to_owned()
+        } else {
+            format!("{agents} agents")
+        };
         for ((what, usual), (_, tenfold)) in usual.into_iter().zip(tenfold) {
-            note(&format!("{proxies} proxies on {layout}, {what}"), [usual, tenfold], report);
+            note(
+                &format!("{proxies} proxies on {layout}, {what}"),
+                [usual, tenfold],
+                report,
+            );
         }
     }
     Ok(())
@@ -96,29 +117,59 @@ async fn measure(
 ) -> Result<Vec<(&'static str, Figures)>> {
     let data = data_directory()?;
     let start = |command: AgentCommand| command.arg("-log-level=warn").config(CONFIG).spawn();
-    let servers = [AgentCommand::server(&options.program, &data.path().join("server"))];
+    let servers = [AgentCommand::server(
+        &options.program,
+        &data.path().join("server"),
+    )];
     let mut server = start(servers[0].clone())?;
     server.first_write()?;
     let mut clients = Vec::new();
     for name in (0..agents).map(|number| format!("client{number}")) {
         let folder = data.path().join(&name);
-        clients.push(start(AgentCommand::client(&options.program, &name, &folder, &servers))?);
+        clients.push(start(AgentCommand::client(
+            &options.program,
+            &name,
+            &folder,
+            &servers,
+        ))?);
     }
-    clients.iter_mut().try_for_each(|client| client.first_write().map(drop))?;
+    clients
+        .iter_mut()
+        .try_for_each(|client| client.first_write().map(drop))?;
     let (tasks, counts) = Default::default();
-    let mut mesh = Mesh { tasks, counts, proxies, clients, server };
+    let mut mesh = Mesh {
+        tasks,
+        counts,
+        proxies,
+        clients,
+        server,
+    };
     mesh.register().await?;
     let mut all = vec![("all connect", mesh.connect().await?)];
     sleep(SETTLE).await;
 
     let (began, before) = (Instant::now(), mesh.cpu_ms()?);
-    sleep(if options.smoke { SETTLE } else { HEARTBEAT_INTERVAL }).await;
-    let idle = mesh.cpu_ms()?.minus(before).times(1.0 / began.elapsed().as_secs_f64());
+    sleep(if options.smoke {
+        SETTLE
+    } else {
+        HEARTBEAT_INTERVAL
+    })
+    .await;
+    let idle = mesh
+        .cpu_ms()?
+        .minus(before)
+        .times(1.0 / began.elapsed().as_secs_f64());
     all.push(("an idle second", idle.figures()));
     for change in &CHANGES {
-        let repeats = if change.affected.is_some() { REPEATS } else { REPEATS_FOR_ALL };
-        let figures =
-            mesh.repeat(change, options.size(repeats), idle).await.context(change.name)?;
+        let repeats = if change.affected.is_some() {
+            REPEATS
+        } else {
+            REPEATS_FOR_ALL
+        };
+        let figures = mesh
+            .repeat(change, options.size(repeats), idle)
+            .await
+            .context(change.name)?;
         all.push((change.name, figures));
     }
     Ok(all)
@@ -146,7 +197,9 @@ impl Mesh {
         let (services, agents) = (self.proxies / PROXIES_PER_SERVICE, self.clients.len());
         let mut server = Connection::open(self.server.http).await?;
         let unlimited = r#"{"Provider":"consul","Config":{"CSRMaxPerSecond":0}}"#;
-        server.call(put("connect/ca/configuration", unlimited.to_owned())).await?;
+        server
+            .call(put("connect/ca/configuration", unlimited.to_owned()))
+            .await?;
         server.call(proxy_defaults(0)).await?;
         for service in 0..services {
             server.call(intention(service, 0)).await?;
@@ -163,12 +216,14 @@ impl Mesh {
         let (began, before) = (Instant::now(), self.cpu_ms()?);
         for (first, client) in self.clients.iter().enumerate() {
             let (versions, received) = mpsc::channel(self.proxies);
-            self.tasks.spawn(confirm(client.http, received, self.counts.clone()));
+            self.tasks
+                .spawn(confirm(client.http, received, self.counts.clone()));
             for number in (first..self.proxies).step_by(self.clients.len()) {
                 let mut connection = Connection::open(client.http).await?;
                 let path = format!("/v1/agent/connect/updates?format=3&id=p{number}");
                 connection.send("GET", &path, b"").await?;
-                self.tasks.spawn(run_proxy(connection, versions.clone(), self.counts.clone()));
+                self.tasks
+                    .spawn(run_proxy(connection, versions.clone(), self.counts.clone()));
             }
         }
         let expected = self.proxies * FIRST_UPDATES;
@@ -180,7 +235,11 @@ impl Mesh {
 
     /// The figures are for one change. `idle` is for one second, and does not count.
     async fn repeat(&mut self, change: &Change, repeats: usize, idle: CpuMs) -> Result<Figures> {
-        let agent = if change.is_at_agent { &self.clients[0] } else { &self.server };
+        let agent = if change.is_at_agent {
+            &self.clients[0]
+        } else {
+            &self.server
+        };
         let mut connection = Connection::open(agent.http).await?;
         let (began, before, updates_before) = (Instant::now(), self.cpu_ms()?, self.update_count());
         let mut times = Vec::new();
@@ -191,12 +250,16 @@ impl Mesh {
             self.wait_for(|counts| counts.updates >= expected).await?;
             times.push(sent.elapsed());
             // Otherwise the next change would compete with the rest of this one.
-            self.wait_for(|counts| counts.unconfirmed_plans == 0).await?;
+            self.wait_for(|counts| counts.unconfirmed_plans == 0)
+                .await?;
             sleep(PAUSE).await;
         }
         // The agents' own bookkeeping comes later.
         sleep(SETTLE).await;
-        let cpu = self.cpu_ms()?.minus(before).minus(idle.times(began.elapsed().as_secs_f64()));
+        let cpu = self
+            .cpu_ms()?
+            .minus(before)
+            .minus(idle.times(began.elapsed().as_secs_f64()));
         let updates = f64::from(u32::try_from(self.update_count() - updates_before)?);
         let share = 1.0 / f64::from(u32::try_from(repeats)?);
         times.sort_unstable();
@@ -242,15 +305,24 @@ struct CpuMs {
 
 impl CpuMs {
     fn minus(self, other: CpuMs) -> CpuMs {
-        CpuMs { server: self.server - other.server, agents: self.agents - other.agents }
+        CpuMs {
+            server: self.server - other.server,
+            agents: self.agents - other.agents,
+        }
     }
 
     fn times(self, factor: f64) -> CpuMs {
-        CpuMs { server: self.server * factor, agents: self.agents * factor }
+        CpuMs {
+            server: self.server * factor,
+            agents: self.agents * factor,
+        }
     }
 
     fn figures(self) -> Figures {
-        vec![("CPU of the server", "ms", self.server), ("CPU of all agents", "ms", self.agents)]
+        vec![
+            ("CPU of the server", "ms", self.server),
+            ("CPU of all agents", "ms", self.agents),
+        ]
     }
 }
 
@@ -261,7 +333,11 @@ async fn run_proxy(
     counts: watch::Sender<Counts>,
 ) -> Result<()> {
     let status = connection.line().await?;
-    ensure!(status.starts_with(b"HTTP/1.1 200"), "a proxy got {}", status.escape_ascii());
+    ensure!(
+        status.starts_with(b"HTTP/1.1 200"),
+        "a proxy got {}",
+        status.escape_ascii()
+    );
     loop {
         let line = connection.line().await?;
         // Headers, the sizes of chunks and heartbeats have lines of their own.
@@ -317,16 +393,27 @@ fn sidecar(id: &str, service: usize, port: usize, upstreams: &str) -> String {
 }
 
 fn intention(service: usize, number: usize) -> Request {
-    let action = if number.is_multiple_of(2) { "allow" } else { "deny" };
+    let action = if number.is_multiple_of(2) {
+        "allow"
+    } else {
+        "deny"
+    };
     let path = format!("connect/intentions/exact?source=web&destination=s{service}");
     put(&path, format!(r#"{{"Action":"{action}"}}"#))
 }
 
 fn proxy_defaults(number: usize) -> Request {
     let config = format!(r#"{{"local_connect_timeout_ms":{}}}"#, 1000 + number);
-    put("config", format!(r#"{{"Kind":"proxy-defaults","Name":"global","Config":{config}}}"#))
+    put(
+        "config",
+        format!(r#"{{"Kind":"proxy-defaults","Name":"global","Config":{config}}}"#),
+    )
 }
 
 fn put(path: &str, body: String) -> Request {
-    Request { method: "PUT", path: format!("/v1/{path}"), body: body.into() }
+    Request {
+        method: "PUT",
+        path: format!("/v1/{path}"),
+        body: body.into(),
+    }
 }

@@ -14,21 +14,38 @@ use crate::load::{self, Request, Until};
 pub async fn memory(options: &Options, report: &mut Report) -> Result<()> {
     let folder = TempDir::new_in(std::env::current_exe()?.parent().context("no folder")?)?;
     let mut commands = AgentCommand::cluster(&options.program, folder.path(), 3);
-    commands.push(AgentCommand::client(&options.program, "c", &folder.path().join("c"), &commands));
+    commands.push(AgentCommand::client(
+        &options.program,
+        "c",
+        &folder.path().join("c"),
+        &commands,
+    ));
     let start = |command: AgentCommand| command.arg("-log-level=warn").spawn();
-    let mut agents = commands.into_iter().map(start).collect::<Result<Vec<Agent>>>()?;
+    let mut agents = commands
+        .into_iter()
+        .map(start)
+        .collect::<Result<Vec<Agent>>>()?;
     for agent in &mut agents {
         agent.first_write()?;
     }
     load::run(agents[0].http, 16, Until::Sent(KEYS), put).await?;
-    load::run(agents[0].http, 16, Until::Sent(SERVICES * INSTANCES), register).await?;
+    load::run(
+        agents[0].http,
+        16,
+        Until::Sent(SERVICES * INSTANCES),
+        register,
+    )
+    .await?;
     let started = Instant::now();
     // Every second part goes to the client agent.
     for (part, at) in (0..PARTS).zip([0, 3, 1, 3, 2, 3].into_iter().cycle()) {
         sleep_until(started + options.span() * part / PARTS).await;
         let first = usize::try_from(part)? * REQUESTS;
         let until = Until::Sent(options.size(REQUESTS));
-        load::run(agents[at].http, 16, until, move |number| request(first + number)).await?;
+        load::run(agents[at].http, 16, until, move |number| {
+            request(first + number)
+        })
+        .await?;
     }
     for (at, agent) in agents.iter().enumerate() {
         let role = if at < 3 { "server" } else { "client agent" };
@@ -53,7 +70,11 @@ fn request(number: usize) -> Request {
             _ => format!("/v1/health/service/s{}?passing", random % SERVICES),
         },
     };
-    Request { method: "GET", path, body: Vec::new() }
+    Request {
+        method: "GET",
+        path,
+        body: Vec::new(),
+    }
 }
 
 fn key(number: usize) -> String {
@@ -62,13 +83,25 @@ fn key(number: usize) -> String {
 
 fn put(number: usize) -> Request {
     let body = format!("{number:width$}", width = 100 + number % 1801).into_bytes();
-    Request { method: "PUT", path: key(number), body }
+    Request {
+        method: "PUT",
+        path: key(number),
+        body,
+    }
 }
 
 fn register(number: usize) -> Request {
-    let status = if number.is_multiple_of(7) { "warning" } else { "passing" };
+    let status = if number.is_multiple_of(7) {
+        "warning"
+    } else {
+        "passing"
+    };
     let body = instance(number % SERVICES, number / SERVICES % INSTANCES, status);
-    Request { method: "PUT", path: "/v1/catalog/register".into(), body }
+    Request {
+        method: "PUT",
+        path: "/v1/catalog/register".into(),
+        body,
+    }
 }
 
 const KEYS: usize = 6_000;

@@ -33,11 +33,29 @@ pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
     let sizes = (keys, Until::Elapsed(options.span()));
     let server = Server::agent(&options.program, Mode::Durable)?;
     measure("Tribune", server, Server::connect, sizes, report).await?;
-    report.note(format!("floor: {PUTS}"), "/s", puts_of_floor(64, options).await?.load.rate);
-    measure("Consul", consul(&data.path().join("consul"))?, Server::connect, sizes, report).await?;
+    report.note(
+        format!("floor: {PUTS}"),
+        "/s",
+        puts_of_floor(64, options).await?.load.rate,
+    );
+    measure(
+        "Consul",
+        consul(&data.path().join("consul"))?,
+        Server::connect,
+        sizes,
+        report,
+    )
+    .await?;
     let server = etcd(data.path(), 1)?.remove(0);
     let client = EtcdClient::open(server.http).await?;
-    measure("etcd", server, async |_: &Server| Ok(client.clone()), sizes, report).await?;
+    measure(
+        "etcd",
+        server,
+        async |_: &Server| Ok(client.clone()),
+        sizes,
+        report,
+    )
+    .await?;
     note_ratios(PUTS, report);
     note_share(PUTS, report);
     Ok(())
@@ -48,7 +66,12 @@ pub async fn clusters(options: &Options, report: &mut Report) -> Result<()> {
     let data = data_directory()?;
     let commands = AgentCommand::cluster(&options.program, data.path(), 3);
     let servers = Server::together(&commands)?;
-    let leader = servers[0].connect().await?.ask("GET", "/v1/status/leader", b"").await?.body;
+    let leader = servers[0]
+        .connect()
+        .await?
+        .ask("GET", "/v1/status/leader", b"")
+        .await?
+        .body;
     let leader = commands
         .iter()
         .find(|it| format!("\"{}\"", it.rpc()).as_bytes() == leader)
@@ -59,8 +82,21 @@ pub async fn clusters(options: &Options, report: &mut Report) -> Result<()> {
     drop(servers);
 
     let servers = Server::floor(data.path(), 3)?;
-    write_at_full_load("floor", load::connect(servers[0].http, 64).await?, options, report).await?;
-    write_quietly("floor", &servers, &mut servers[0].connect().await?, options, report).await?;
+    write_at_full_load(
+        "floor",
+        load::connect(servers[0].http, 64).await?,
+        options,
+        report,
+    )
+    .await?;
+    write_quietly(
+        "floor",
+        &servers,
+        &mut servers[0].connect().await?,
+        options,
+        report,
+    )
+    .await?;
     drop(servers);
 
     let servers = etcd(data.path(), 3)?;
@@ -69,8 +105,14 @@ pub async fn clusters(options: &Options, report: &mut Report) -> Result<()> {
             .and_then(|it| it.good())
             .is_ok_and(|it| it.contains("etcd_server_is_leader 1"))
     };
-    let mut client =
-        EtcdClient::open(servers.iter().find(leads).context("etcd has no leader")?.http).await?;
+    let mut client = EtcdClient::open(
+        servers
+            .iter()
+            .find(leads)
+            .context("etcd has no leader")?
+            .http,
+    )
+    .await?;
     write_quietly("etcd", &servers, &mut client, options, report).await?;
     write_at_full_load("etcd", vec![client; 64], options, report).await?;
     note_ratios(QUIET_CPU, report);
@@ -99,7 +141,11 @@ async fn write_quietly(
     report.note(format!("{name}: {QUIET_CPU}"), "ms", millis(each));
     let woken =
         f64::from(wake_ups()?.saturating_sub(woken_before)) / f64::from(u32::try_from(writes)?);
-    report.note(format!("{name}: three servers, wake-ups per write"), "x", woken);
+    report.note(
+        format!("{name}: three servers, wake-ups per write"),
+        "x",
+        woken,
+    );
     Ok(())
 }
 
@@ -118,7 +164,11 @@ async fn write_at_full_load(
 fn note_ratios(what: &str, report: &mut Report) {
     let [tribune, floor, etcd] = ["Tribune", "floor", "etcd"].map(|name| format!("{name}: {what}"));
     report.note_ratio(&format!("{what}: ratio to etcd"), &tribune, &etcd);
-    report.note_ratio(&format!("{what}: ratio of the floor to etcd"), &floor, &etcd);
+    report.note_ratio(
+        &format!("{what}: ratio of the floor to etcd"),
+        &floor,
+        &etcd,
+    );
 }
 
 fn note_share(what: &str, report: &mut Report) {
@@ -144,11 +194,19 @@ async fn measure<C: Client>(
     report.note(format!("{name}: memory at idle"), "MB", server.rss()? / 1e6);
     load::run_on(clients(64).await?, Until::Sent(keys), put_request("g")).await?;
     tokio::time::sleep(SETTLE).await;
-    report.note(format!("{name}: memory with {keys} keys"), "MB", server.rss()? / 1e6);
+    report.note(
+        format!("{name}: memory with {keys} keys"),
+        "MB",
+        server.rss()? / 1e6,
+    );
     let load = load::run_on(clients(64).await?, until, get_request("g", keys)).await?;
     report.note(format!("{name}: get, 64 clients"), "/s", load.rate);
     let load = load::run_on(clients(1).await?, until, put_request("a")).await?;
-    report.note(format!("{name}: put, 1 client, p50"), "µs", load.quantile_us(0.5));
+    report.note(
+        format!("{name}: put, 1 client, p50"),
+        "µs",
+        load.quantile_us(0.5),
+    );
     let load = load::run_on(clients(64).await?, until, put_request("b")).await?;
     report.note(format!("{name}: {PUTS}"), "/s", load.rate);
     Ok(())
@@ -157,24 +215,35 @@ async fn measure<C: Client>(
 fn consul(data: &Path) -> Result<Server> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     let mut run = command("consul");
-    run.args(["agent", "-server", "-bootstrap", "-bind=127.0.0.1", "-log-level=warn"])
-        .args(["-hcl=disable_update_check = true", "-hcl=performance { raft_multiplier = 1 }"])
-        .args(
-            ["dns", "server", "serf-lan", "serf-wan"]
-                .map(|it| format!("-{it}-port={}", free_port())),
-        )
-        .arg(format!("-http-port={}", address.port()));
+    run.args([
+        "agent",
+        "-server",
+        "-bootstrap",
+        "-bind=127.0.0.1",
+        "-log-level=warn",
+    ])
+    .args([
+        "-hcl=disable_update_check = true",
+        "-hcl=performance { raft_multiplier = 1 }",
+    ])
+    .args(["dns", "server", "serf-lan", "serf-wan"].map(|it| format!("-{it}-port={}", free_port())))
+    .arg(format!("-http-port={}", address.port()));
     let server = Server::start("consul", run.arg("-data-dir").arg(data), address)?;
     wait_until("Consul has a leader", || {
-        http::request(address, "PUT", "/v1/kv/first", &[], Some("1"))?.good().map(drop)
+        http::request(address, "PUT", "/v1/kv/first", &[], Some("1"))?
+            .good()
+            .map(drop)
     })?;
     Ok(server)
 }
 
 fn etcd(data: &Path, count: usize) -> Result<Vec<Server>> {
-    let peers = Vec::from_iter(
-        (0..count).map(|it| (format!("etcd{it}"), format!("http://127.0.0.1:{}", free_port()))),
-    );
+    let peers = Vec::from_iter((0..count).map(|it| {
+        (
+            format!("etcd{it}"),
+            format!("http://127.0.0.1:{}", free_port()),
+        )
+    }));
     let all = Vec::from_iter(peers.iter().map(|(name, url)| format!("{name}={url}"))).join(",");
     let mut servers = Vec::new();
     for (name, peer) in &peers {
@@ -182,12 +251,21 @@ fn etcd(data: &Path, count: usize) -> Result<Vec<Server>> {
         let mut run = command("etcd");
         run.args(["listen", "advertise"].map(|it| format!("--{it}-client-urls=http://{address}")))
             .args(["listen", "initial-advertise"].map(|it| format!("--{it}-peer-urls={peer}")))
-            .args(["--name", name, "--initial-cluster", &all, "--log-level=warn", "--data-dir"]);
+            .args([
+                "--name",
+                name,
+                "--initial-cluster",
+                &all,
+                "--log-level=warn",
+                "--data-dir",
+            ]);
         servers.push(Server::start("etcd", run.arg(data.join(name)), address)?);
     }
     for server in &servers {
         wait_until("etcd has a leader", || {
-            http::request(server.http, "GET", "/health", &[], None)?.good().map(drop)
+            http::request(server.http, "GET", "/health", &[], None)?
+                .good()
+                .map(drop)
         })?;
     }
     Ok(servers)
@@ -216,8 +294,13 @@ impl Client for EtcdClient {
             .header("content-type", "application/grpc")
             .body(frame.into())?;
         let answer = self.0.send_request(request).await?.collect().await?;
-        let status = answer.trailers().and_then(|trailers| trailers.get("grpc-status"));
-        ensure!(status.is_some_and(|it| it == "0"), "etcd refused a {call}: {status:?}");
+        let status = answer
+            .trailers()
+            .and_then(|trailers| trailers.get("grpc-status"));
+        ensure!(
+            status.is_some_and(|it| it == "0"),
+            "etcd refused a {call}: {status:?}"
+        );
         Ok(answer.to_bytes().len())
     }
 }
@@ -233,5 +316,10 @@ fn frame(key: &str, second: &[u8]) -> Result<Vec<u8>> {
     }
     fields.flush()?;
     drop(fields);
-    Ok([&[0][..], &u32::try_from(message.len())?.to_be_bytes(), &message].concat())
+    Ok([
+        &[0][..],
+        &u32::try_from(message.len())?.to_be_bytes(),
+        &message,
+    ]
+    .concat())
 }

@@ -29,10 +29,15 @@ pub async fn last_node(options: &Options, report: &mut Report) -> Result<()> {
     let servers = AgentCommand::cluster(&options.program, folder.path(), 3);
     let spawn = |command: &AgentCommand| command.clone().arg("-log-level=warn").spawn();
     let mut agents = servers.iter().map(spawn).collect::<Result<Vec<_>>>()?;
-    agents.iter_mut().try_for_each(|agent| agent.first_write().map(drop))?;
+    agents
+        .iter_mut()
+        .try_for_each(|agent| agent.first_write().map(drop))?;
     let mut files = Vec::new();
     for name in (0..options.size(NODES)).map(|number| format!("client{number}")) {
-        let (data, app) = (folder.path().join(&name), folder.path().join(format!("{name}-app")));
+        let (data, app) = (
+            folder.path().join(&name),
+            folder.path().join(format!("{name}-app")),
+        );
         let client = AgentCommand::client(&options.program, &name, &data, &servers);
         let block = format!(r#"sync {{ prefix = "app/" folder = {app:?} }}"#);
         agents.push(spawn(&client.config(&block))?);
@@ -49,20 +54,33 @@ pub async fn last_node(options: &Options, report: &mut Report) -> Result<()> {
         writes.push(push(&mut connection, &value).await?);
         arrivals.push(await_files(&files, &value)?);
     }
-    let last = format!("push, from its answer to the file on the last of {} nodes", files.len());
+    let last = format!(
+        "push, from its answer to the file on the last of {} nodes",
+        files.len()
+    );
     for (name, mut times) in [("push, to its answer", writes), (&last, arrivals)] {
         times.sort_unstable();
         report.note(format!("{name}, p50"), "ms", millis(times[times.len() / 2]));
-        report.note(format!("{name}, slowest"), "ms", millis(times[times.len() - 1]));
+        report.note(
+            format!("{name}, slowest"),
+            "ms",
+            millis(times[times.len() - 1]),
+        );
     }
     Ok(())
 }
 
 /// Returns the time until the answer.
 async fn push(connection: &mut Connection, value: &str) -> Result<Duration> {
-    let edits = format!(r#"[{{"Key":"app/key","Value":"{}"}}]"#, STANDARD.encode(value));
+    let edits = format!(
+        r#"[{{"Key":"app/key","Value":"{}"}}]"#,
+        STANDARD.encode(value)
+    );
     let began = Instant::now();
-    connection.ask("PUT", "/v1/kv-push/app/", edits.as_bytes()).await?.good()?;
+    connection
+        .ask("PUT", "/v1/kv-push/app/", edits.as_bytes())
+        .await?
+        .good()?;
     Ok(began.elapsed())
 }
 
@@ -71,7 +89,11 @@ fn await_files(files: &[PathBuf], value: &str) -> Result<Duration> {
     let began = Instant::now();
     for file in files {
         while !std::fs::read(file).is_ok_and(|found| found == value.as_bytes()) {
-            ensure!(began.elapsed() < WAIT_MAX, "{} does not get {value:?}", file.display());
+            ensure!(
+                began.elapsed() < WAIT_MAX,
+                "{} does not get {value:?}",
+                file.display()
+            );
             std::thread::sleep(LOOK_INTERVAL);
         }
     }

@@ -15,7 +15,11 @@ pub async fn start(options: &Options, report: &mut Report) -> Result<()> {
     tokio::time::sleep(SETTLE).await;
     report.note("dev agent, memory at idle", "MB", dev.rss()? / 1e6);
     let durable = Server::agent(&options.program, Mode::Durable)?;
-    report.note("durable server, start to first write", "ms", millis(durable.ready));
+    report.note(
+        "durable server, start to first write",
+        "ms",
+        millis(durable.ready),
+    );
     Ok(())
 }
 

@@ -27,14 +27,27 @@ use crate::wire::Connection;
 
 pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
     // Even a tenth takes minutes to fill with the build of the tests.
-    let (divisor, repeats) = if options.smoke { (100, 1) } else { (1, REPEATS) };
+    let (divisor, repeats) = if options.smoke {
+        (100, 1)
+    } else {
+        (1, REPEATS)
+    };
     let mut small = Cluster::fill(FULL_SIZE.divided_by(10 * divisor), options).await?;
     let mut large = Cluster::fill(FULL_SIZE.divided_by(divisor), options).await?;
     let mut note = |what: &str, unit, small: f64, large: f64| {
         report.note(format!("scale: {what}"), unit, large);
-        report.note(format!("scale: {what}, against a tenth"), "x", large / small);
+        report.note(
+            format!("scale: {what}, against a tenth"),
+            "x",
+            large / small,
+        );
     };
-    note("memory", "MiB", mib(&small.server, "RssAnon")?, mib(&large.server, "RssAnon")?);
+    note(
+        "memory",
+        "MiB",
+        mib(&small.server, "RssAnon")?,
+        mib(&large.server, "RssAnon")?,
+    );
 
     // A restart puts the rows in order in memory, which speeds up scans. So reads come first.
     for turn in 0..repeats {
@@ -48,20 +61,45 @@ pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
         let ((small_ms, _), (large_ms, is_refused)) =
             (small.unchecked().await?, large.unchecked().await?);
         let refused = if is_refused { " (refused)" } else { "" };
-        note(&format!("services without checks{refused}"), "ms", small_ms, large_ms);
+        note(
+            &format!("services without checks{refused}"),
+            "ms",
+            small_ms,
+            large_ms,
+        );
     }
-    note("peak memory", "MiB", mib(&small.server, "VmHWM")?, mib(&large.server, "VmHWM")?);
+    note(
+        "peak memory",
+        "MiB",
+        mib(&small.server, "VmHWM")?,
+        mib(&large.server, "VmHWM")?,
+    );
     for _ in 0..repeats {
         let what = "slowest write during a backup";
-        note(what, "ms", small.backup(options).await?, large.backup(options).await?);
+        note(
+            what,
+            "ms",
+            small.backup(options).await?,
+            large.backup(options).await?,
+        );
         // This also empties both logs, whose lengths would otherwise decide the restarts.
         let what = "slowest write during a snapshot";
         note(what, "ms", small.snapshot().await?, large.snapshot().await?);
-        note("restart", "s", small.restart().await?, large.restart().await?);
+        note(
+            "restart",
+            "s",
+            small.restart().await?,
+            large.restart().await?,
+        );
     }
     for name in ["node2", "node3"] {
         let what = "a new server catches up";
-        note(what, "s", small.add(name, options).await?, large.add(name, options).await?);
+        note(
+            what,
+            "s",
+            small.add(name, options).await?,
+            large.add(name, options).await?,
+        );
     }
     await_idle(&large.server).await?;
     for turn in repeats..2 * repeats {
@@ -83,8 +121,16 @@ struct Size {
 
 impl Size {
     fn divided_by(self, divisor: usize) -> Size {
-        let Size { keys, instances, tokens } = self;
-        Size { keys: keys / divisor, instances: instances / divisor, tokens: tokens / divisor }
+        let Size {
+            keys,
+            instances,
+            tokens,
+        } = self;
+        Size {
+            keys: keys / divisor,
+            instances: instances / divisor,
+            tokens: tokens / divisor,
+        }
     }
 
     fn nodes(self) -> usize {
@@ -116,10 +162,29 @@ impl Cluster {
         let server = command.start()?;
         create_token(&server)?;
         load::run(server.http, 64, Until::Sent(size.tokens), token).await?;
-        load::run(server.http, 8, Until::Sent(size.nodes()), node_with_instances).await?;
-        load::run(server.http, 8, Until::Sent(size.keys / KEYS_PER_BATCH), batch_of_keys).await?;
+        load::run(
+            server.http,
+            8,
+            Until::Sent(size.nodes()),
+            node_with_instances,
+        )
+        .await?;
+        load::run(
+            server.http,
+            8,
+            Until::Sent(size.keys / KEYS_PER_BATCH),
+            batch_of_keys,
+        )
+        .await?;
         await_idle(&server).await?;
-        Ok(Cluster { size, command, server, others: Vec::new(), sent: 0, folder })
+        Ok(Cluster {
+            size,
+            command,
+            server,
+            others: Vec::new(),
+            sent: 0,
+            folder,
+        })
     }
 
     /// The median time in microseconds. Each turn has other rows, so that no cache answers.
@@ -142,9 +207,15 @@ impl Cluster {
     /// server refused its filter as too costly. The UI then shows the page without the answer.
     async fn unchecked(&mut self) -> Result<(f64, bool)> {
         let names = (0..PAGE_ROWS).map(|number| format!(r#"Service.Service == "s{number}""#));
-        let filter = format!("{WITHOUT_OWN_CHECK} and ({})", Vec::from_iter(names).join(" or "));
+        let filter = format!(
+            "{WITHOUT_OWN_CHECK} and ({})",
+            Vec::from_iter(names).join(" or ")
+        );
         let filter = filter.replace(' ', "%20").replace('"', "%22");
-        let path = get(&format!("list/services?fold&limit=1000&stale&filter={filter}")).path;
+        let path = get(&format!(
+            "list/services?fold&limit=1000&stale&filter={filter}"
+        ))
+        .path;
         let mut connection = Connection::open(self.server.http).await?;
         self.change_all(&mut connection).await?;
         let began = Instant::now();
@@ -158,7 +229,11 @@ impl Cluster {
     }
 
     async fn change_all(&mut self, connection: &mut Connection) -> Result<()> {
-        for change in [self.small_write(), change_instance(7, self.sent), change_token(self.sent)] {
+        for change in [
+            self.small_write(),
+            change_instance(7, self.sent),
+            change_token(self.sent),
+        ] {
             time(connection, change).await?;
         }
         Ok(())
@@ -195,11 +270,17 @@ impl Cluster {
         let unfinished = self.folder.path().join("node1/log/tmp-snap");
         let (before, began) = (self.newest_snapshot()?, Instant::now());
         loop {
-            ensure!(began.elapsed() < SNAPSHOT_WAIT_MAX, "the server has written no snapshot");
+            ensure!(
+                began.elapsed() < SNAPSHOT_WAIT_MAX,
+                "the server has written no snapshot"
+            );
             if unfinished.exists() {
                 tokio::time::sleep(WRITE_INTERVAL).await;
             } else {
-                let filler = self.sent.to_le_bytes().repeat(FILLER_BYTES / size_of::<usize>());
+                let filler = self
+                    .sent
+                    .to_le_bytes()
+                    .repeat(FILLER_BYTES / size_of::<usize>());
                 time(&mut writer, request("PUT", "kv/filler", filler)).await?;
             }
             let took = time(&mut writer, self.small_write()).await?;
@@ -216,7 +297,10 @@ impl Cluster {
         for file in fs::read_dir(self.folder.path().join("node1/log"))? {
             names.push(file?.file_name().to_string_lossy().into_owned());
         }
-        Ok(names.into_iter().filter(|name| name.starts_with("snap-")).max())
+        Ok(names
+            .into_iter()
+            .filter(|name| name.starts_with("snap-"))
+            .max())
     }
 
     /// The seconds from a start after `kill -9` to the first write.
@@ -228,7 +312,9 @@ impl Cluster {
         self.server = self.command.spawn()?;
         wait_until("the first write", || {
             self.server.process.check_running()?;
-            self.server.put("/v1/kv/writer?token=root", "first").map(drop)
+            self.server
+                .put("/v1/kv/writer?token=root", "first")
+                .map(drop)
         })?;
         Ok(began.elapsed().as_secs_f64())
     }
@@ -237,7 +323,10 @@ impl Cluster {
     /// far behind passes it to the leader.
     async fn add(&mut self, name: &str, options: &Options) -> Result<f64> {
         await_idle(&self.server).await?;
-        let (data, first) = (self.folder.path().join(name), std::slice::from_ref(&self.command));
+        let (data, first) = (
+            self.folder.path().join(name),
+            std::slice::from_ref(&self.command),
+        );
         let command = AgentCommand::client(&options.program, name, &data, first);
         let (wanted, began) = (applied_index(&self.server)?, Instant::now());
         let mut new = command.arg("-server").config(ACL).spawn()?;
@@ -253,7 +342,9 @@ impl Cluster {
 
 fn applied_index(server: &Agent) -> Result<u64> {
     let text = server.get("/v1/agent/self?token=root")?;
-    let (_, rest) = text.split_once(r#""applied_index":""#).context("no applied index")?;
+    let (_, rest) = text
+        .split_once(r#""applied_index":""#)
+        .context("no applied index")?;
     Ok(rest.split('"').next().unwrap_or_default().parse()?)
 }
 
@@ -270,7 +361,11 @@ fn token(number: usize) -> Request {
     let grants = format!(
         r#""Policies":[{{"Name":"p"}}],"ServiceIdentities":[{{"ServiceName":"s{number}"}}]"#
     );
-    request("PUT", "acl/token", format!(r#"{{"SecretID":"{}",{grants}}}"#, secret(number)))
+    request(
+        "PUT",
+        "acl/token",
+        format!(r#"{{"SecretID":"{}",{grants}}}"#, secret(number)),
+    )
 }
 
 /// A node and a service have the same number of instances at any size.
@@ -310,7 +405,9 @@ fn batch_of_keys(batch: usize) -> Request {
         let (key, value) = (key(number), STANDARD.encode(value(number)));
         format!(r#"{{"KV":{{"Verb":"set","Key":"{key}","Value":"{value}"}}}}"#)
     };
-    transaction(&Vec::from_iter((batch * KEYS_PER_BATCH..).take(KEYS_PER_BATCH).map(set)))
+    transaction(&Vec::from_iter(
+        (batch * KEYS_PER_BATCH..).take(KEYS_PER_BATCH).map(set),
+    ))
 }
 
 fn transaction(operations: &[String]) -> Request {
@@ -336,7 +433,9 @@ fn get(path: &str) -> Request {
 type Operation = fn(usize, Size) -> Request;
 
 const READS: [(&str, Operation); 7] = [
-    ("read a key", |number, size| get(&format!("kv/{}", key(number % size.keys)))),
+    ("read a key", |number, size| {
+        get(&format!("kv/{}", key(number % size.keys)))
+    }),
     ("health of a service", |number, size| {
         get(&format!("health/service/s{}", number % size.services()))
     }),
@@ -349,19 +448,32 @@ const READS: [(&str, Operation); 7] = [
         get(&format!("list/instances?node=m{}", number % size.nodes()))
     }),
     ("checks of a service", |number, size| {
-        get(&format!("list/checks?service=s{}", number % size.services()))
+        get(&format!(
+            "list/checks?service=s{}",
+            number % size.services()
+        ))
     }),
     ("calls of a service", |number, size| {
-        get(&format!("connect/traffic?service=s{}", number % size.services()))
+        get(&format!(
+            "connect/traffic?service=s{}",
+            number % size.services()
+        ))
     }),
     ("topology of a service", |number, size| {
-        get(&format!("internal/ui/service-topology/s{}?kind=", number % size.services()))
+        get(&format!(
+            "internal/ui/service-topology/s{}?kind=",
+            number % size.services()
+        ))
     }),
 ];
 
 const WRITES: [(&str, Operation); 3] = [
     ("write a key", |number, size| {
-        request("PUT", &format!("kv/{}", key(number % size.keys)), value(number))
+        request(
+            "PUT",
+            &format!("kv/{}", key(number % size.keys)),
+            value(number),
+        )
     }),
     ("update an instance", register),
     ("create a token", |number, size| token(size.tokens + number)),
@@ -389,7 +501,11 @@ const WITHOUT_OWN_CHECK: &str =
     r#"(Checks is empty or (Service.ID != "consul" and not Checks.ServiceID matches "."))"#;
 const PAGE_ROWS: usize = 50;
 
-const FULL_SIZE: Size = Size { keys: 1_000_000, instances: 200_000, tokens: 100_000 };
+const FULL_SIZE: Size = Size {
+    keys: 1_000_000,
+    instances: 200_000,
+    tokens: 100_000,
+};
 const INSTANCES_PER_NODE: usize = 20;
 const INSTANCES_PER_SERVICE: usize = 10;
 const KEYS_PER_BATCH: usize = 100;

@@ -28,11 +28,17 @@ const AGENTS: usize = 1000;
 /// Writes a CA and two certificates. Returns the settings of a server and of a client agent.
 fn certificates(program: &Path, folder: &Path) -> Result<[String; 2]> {
     for words in ["ca create", "cert create -server", "cert create -client"] {
-        command(program).arg("tls").args(words.split(' ')).current_dir(folder).output()?;
+        command(program)
+            .arg("tls")
+            .args(words.split(' '))
+            .current_dir(folder)
+            .output()?;
     }
     Ok(["server", "client"].map(|role| {
-        let (ca, own) =
-            (folder.join("consul-agent-ca.pem"), folder.join(format!("dc1-{role}-consul-0")));
+        let (ca, own) = (
+            folder.join("consul-agent-ca.pem"),
+            folder.join(format!("dc1-{role}-consul-0")),
+        );
         format!(
             "tls {{ internal_rpc {{ ca_file = {ca:?} cert_file = \"{0}.pem\" \
              key_file = \"{0}-key.pem\" verify_incoming = true verify_server_hostname = true }} }}",
@@ -52,13 +58,21 @@ fn start(
     let client = AgentCommand::client(program, "client", &folder.join("client"), &servers);
     let client = client.config(of_client);
     let all = servers.into_iter().map(|it| it.config(of_server));
-    let mut agents = all.map(|it| it.arg("-log-level=warn").spawn()).collect::<Result<Vec<_>>>()?;
+    let mut agents = all
+        .map(|it| it.arg("-log-level=warn").spawn())
+        .collect::<Result<Vec<_>>>()?;
     wait_until("a client agent uses the leader", || {
         agents.truncate(3);
         agents.push(client.clone().arg("-log-level=warn").spawn()?);
-        wait_until("the first write", || agents[3].put("/v1/kv/first?token=root", "1").map(drop))?;
+        wait_until("the first write", || {
+            agents[3].put("/v1/kv/first?token=root", "1").map(drop)
+        })?;
         let leader = agents[0].get("/v1/status/leader")?;
-        ensure!(agents[3].get("/v1/status/connection")?.contains(&format!("\"Server\":{leader}")));
+        ensure!(
+            agents[3]
+                .get("/v1/status/connection")?
+                .contains(&format!("\"Server\":{leader}"))
+        );
         Ok(())
     })?;
     Ok(agents)
@@ -75,23 +89,38 @@ pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
     create_token(&secure[0])?;
     let plain = start(program, &folder.path().join("plain"), &Default::default())?;
     plain[0].put("/v1/kv-limits/?all&history=0", "")?;
-    for (what, method, end) in
-        [("puts", "PUT", ""), ("reads", "GET", ""), ("stale reads", "GET", "&stale")]
-    {
+    for (what, method, end) in [
+        ("puts", "PUT", ""),
+        ("reads", "GET", ""),
+        ("stale reads", "GET", "&stale"),
+    ] {
         let request = move |number: usize| {
             let path = format!("/v1/kv/{}?token={SECRET}{end}", key(number));
             Request {
                 method,
                 path,
-                body: if method == "PUT" { format!("{number:256}").into() } else { Vec::new() },
+                body: if method == "PUT" {
+                    format!("{number:256}").into()
+                } else {
+                    Vec::new()
+                },
             }
         };
         let rate = async |agents: &[Agent]| {
             let until = Until::Sent(options.size(20_000));
-            load::run(agents[3].http, 64, until, request).await.map(|load| load.rate)
+            load::run(agents[3].http, 64, until, request)
+                .await
+                .map(|load| load.rate)
         };
-        let (first, with) = (rate(&plain).await?, rate(&secure).await? + rate(&secure).await?);
-        report.note(format!("{what} with access control, TLS and history"), "/s", with / 2.0);
+        let (first, with) = (
+            rate(&plain).await?,
+            rate(&secure).await? + rate(&secure).await?,
+        );
+        report.note(
+            format!("{what} with access control, TLS and history"),
+            "/s",
+            with / 2.0,
+        );
         report.note(
             format!("{what} with access control, TLS and history, of the rate without"),
             "x",
@@ -107,14 +136,23 @@ pub async fn reconnect(options: &Options, report: &mut Report) -> Result<()> {
     let [of_server, _] = certificates(&options.program, folder.path())?;
     let server = AgentCommand::server(&options.program, &folder.path().join("data"));
     let server = server.arg("-log-level=warn").config(&of_server);
-    let fleet = Fleet::start(options.size(AGENTS), &[server.rpc()], client_tls(folder.path())?);
+    let fleet = Fleet::start(
+        options.size(AGENTS),
+        &[server.rpc()],
+        client_tls(folder.path())?,
+    );
     let agents = &fleet.agents;
     let mut took = Duration::ZERO;
     for _start in ["first", "again"] {
         let (began, _running) = (Instant::now(), server.spawn()?);
         let read = |agent: &ClientAgent| {
             let agent = agent.clone();
-            async move { agent.ask(Query::System, Read::of(&Caller::Anonymous)).await.map(drop) }
+            async move {
+                agent
+                    .ask(Query::System, Read::of(&Caller::Anonymous))
+                    .await
+                    .map(drop)
+            }
         };
         if let Some(Err(error)) = JoinSet::from_iter(agents.iter().map(read))
             .join_all()
@@ -137,14 +175,20 @@ pub async fn reconnect(options: &Options, report: &mut Report) -> Result<()> {
 fn client_tls(folder: &Path) -> Result<Arc<PortTls>> {
     let mut settings = PortTlsSettings::default();
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(folder.join("consul-agent-ca.pem"))?)?;
-    let chain = vec![CertificateDer::from_pem_file(folder.join("dc1-client-consul-0.pem"))?];
+    roots.add(CertificateDer::from_pem_file(
+        folder.join("consul-agent-ca.pem"),
+    )?)?;
+    let chain = vec![CertificateDer::from_pem_file(
+        folder.join("dc1-client-consul-0.pem"),
+    )?];
     let key = PrivateKeyDer::from_pem_file(folder.join("dc1-client-consul-0-key.pem"))?;
-    settings
-        .own
-        .0
-        .send_replace(Some(CertifiedKey::from_der(chain, key, &settings.provider)?.into()));
-    (settings.roots, settings.verifies_outgoing, settings.verifies_server_name) =
-        (roots.into(), true, true);
+    settings.own.0.send_replace(Some(
+        CertifiedKey::from_der(chain, key, &settings.provider)?.into(),
+    ));
+    (
+        settings.roots,
+        settings.verifies_outgoing,
+        settings.verifies_server_name,
+    ) = (roots.into(), true, true);
     Ok(PortTls::new(settings)?.into())
 }

@@ -46,20 +46,44 @@ impl Servers {
         let folder = TempDir::new_in(std::env::current_exe()?.parent().context("no folder")?)?;
         let limits = "limits { rpc_max_conns_per_client = 20000 }";
         let commands = AgentCommand::cluster(&options.program, folder.path(), count).into_iter();
-        let commands = commands.map(|it| it.arg("-log-level=warn").config(limits)).collect();
-        let mut servers = Servers { commands, agents: Vec::new(), services, _folder: folder };
+        let commands = commands
+            .map(|it| it.arg("-log-level=warn").config(limits))
+            .collect();
+        let mut servers = Servers {
+            commands,
+            agents: Vec::new(),
+            services,
+            _folder: folder,
+        };
         servers.spawn()?;
-        servers.agents.iter_mut().try_for_each(|agent| agent.first_write().map(drop))?;
+        servers
+            .agents
+            .iter_mut()
+            .try_for_each(|agent| agent.first_write().map(drop))?;
         let register = move |number| {
             let body = instance(number / instances, number % instances, "passing");
-            Request { method: "PUT", path: REGISTER.into(), body }
+            Request {
+                method: "PUT",
+                path: REGISTER.into(),
+                body,
+            }
         };
-        load::run(servers.http(), 64, Until::Sent(services * instances), register).await?;
+        load::run(
+            servers.http(),
+            64,
+            Until::Sent(services * instances),
+            register,
+        )
+        .await?;
         Ok(servers)
     }
 
     fn spawn(&mut self) -> Result<()> {
-        self.agents = self.commands.iter().map(AgentCommand::spawn).collect::<Result<_>>()?;
+        self.agents = self
+            .commands
+            .iter()
+            .map(AgentCommand::spawn)
+            .collect::<Result<_>>()?;
         Ok(())
     }
 
@@ -74,7 +98,11 @@ impl Servers {
 
     /// The milliseconds of CPU of all servers, and the bytes of all packets on this machine.
     fn used(&self) -> Result<[f64; 2]> {
-        let cpu = self.agents.iter().map(|it| it.process.cpu()).sum::<Result<Duration>>()?;
+        let cpu = self
+            .agents
+            .iter()
+            .map(|it| it.process.cpu())
+            .sum::<Result<Duration>>()?;
         let bytes = tribune_os::inspect::loopback_sent_bytes()?;
         Ok([millis(cpu), bytes as f64])
     }
@@ -111,30 +139,53 @@ pub async fn one_change(options: &Options, report: &mut Report) -> Result<()> {
             }
             if round < CHANGES + 2 {
                 let status = if round % 2 == 0 { "warning" } else { "passing" };
-                changer.ask("PUT", REGISTER, &instance(0, 0, status)).await?.good()?;
+                changer
+                    .ask("PUT", REGISTER, &instance(0, 0, status))
+                    .await?
+                    .good()?;
             }
         }
-        let [cpu, bytes] = servers.used_since(before)?.map(|all| all / f64::from(CHANGES));
+        let [cpu, bytes] = servers
+            .used_since(before)?
+            .map(|all| all / f64::from(CHANGES));
         report.note(format!("one change, {name}: server CPU"), "ms", cpu);
         report.note(format!("one change, {name}: packets"), "kB", bytes / 1e3);
         costs.push([cpu, bytes]);
     }
-    report.note("one change: less CPU with views", "x", costs[0][0] / costs[1][0]);
-    report.note("one change: fewer bytes with views", "x", costs[0][1] / costs[1][1]);
+    report.note(
+        "one change: less CPU with views",
+        "x",
+        costs[0][0] / costs[1][0],
+    );
+    report.note(
+        "one change: fewer bytes with views",
+        "x",
+        costs[0][1] / costs[1][1],
+    );
     Ok(())
 }
 
 async fn watch(agent: ClientAgent, source: Source, answers: mpsc::Sender<()>) {
     let (query, mut wait) = (Query::Catalog(CatalogQuery::service("s0".into())), None);
     loop {
-        let read = Read { wait, source, ..Read::stale(&Caller::Anonymous) };
+        let read = Read {
+            wait,
+            source,
+            ..Read::stale(&Caller::Anonymous)
+        };
         let Ok(answer) = agent.ask(query.clone(), read).await else {
             // Without a pause, the watchers would starve the handshakes on this thread.
             sleep(SETTLE / 10).await;
             continue;
         };
         let index = answer.answer().index;
-        if wait.replace(Wait { index, max: QUIET_WAIT_MAX }).is_none_or(|it| it.index < index) {
+        if wait
+            .replace(Wait {
+                index,
+                max: QUIET_WAIT_MAX,
+            })
+            .is_none_or(|it| it.index < index)
+        {
             let _ = answers.send(()).await;
         }
     }
@@ -149,8 +200,10 @@ pub async fn fleet(options: &Options, report: &mut Report) -> Result<()> {
     let queries = |agent: usize| {
         let service =
             move |own| format!("s{}", (agent * SERVICES_OF_AGENT + own) * 7919 % services);
-        let read =
-            move |own| ServiceRead { service: service(own).into(), ..ServiceRead::default() };
+        let read = move |own| ServiceRead {
+            service: service(own).into(),
+            ..ServiceRead::default()
+        };
         Vec::from_iter((0..SERVICES_OF_AGENT).map(|own| Catalog::ServiceStatus(read(own)).into()))
     };
     let agents = Vec::from_iter(fleet.agents.iter().cloned().zip((0..).map(queries)));
@@ -166,7 +219,9 @@ pub async fn fleet(options: &Options, report: &mut Report) -> Result<()> {
     servers.agents.clear();
     sleep(Duration::from_secs(options.outage)).await;
     let answers = |(agent, queries): &(ClientAgent, Vec<Query>)| {
-        queries.iter().all(|query| agent.memory(&Caller::Anonymous).answer(query).is_some())
+        queries
+            .iter()
+            .all(|query| agent.memory(&Caller::Anonymous).answer(query).is_some())
     };
     let whole = u32::try_from(agents.iter().filter(|agent| answers(agent)).count())?;
     report.note(
@@ -189,20 +244,35 @@ async fn change_steadily(
     status: &str,
     report: &mut Report,
 ) -> Result<()> {
-    let (mut changer, mut ticks) =
-        (Connection::open(servers.http()).await?, interval(CHANGE_EVERY));
+    let (mut changer, mut ticks) = (
+        Connection::open(servers.http()).await?,
+        interval(CHANGE_EVERY),
+    );
     let (before, began, mut changes) = (servers.used()?, Instant::now(), 0_u32);
     while began.elapsed() < STEADY_TIME {
         ticks.tick().await;
-        let (service, round) =
-            (changes as usize % servers.services, changes as usize / servers.services);
-        changer.ask("PUT", REGISTER, &instance(service, round % 10, status)).await?.good()?;
+        let (service, round) = (
+            changes as usize % servers.services,
+            changes as usize / servers.services,
+        );
+        changer
+            .ask("PUT", REGISTER, &instance(service, round % 10, status))
+            .await?
+            .good()?;
         changes += 1;
     }
     let seconds = began.elapsed().as_secs_f64();
     let [cpu, bytes] = servers.used_since(before)?.map(|all| all / seconds);
-    report.note(format!("{name}: changes"), "/s", f64::from(changes) / seconds);
-    report.note(format!("{name}: CPU of all servers, of one core"), "%", cpu / 10.0);
+    report.note(
+        format!("{name}: changes"),
+        "/s",
+        f64::from(changes) / seconds,
+    );
+    report.note(
+        format!("{name}: CPU of all servers, of one core"),
+        "%",
+        cpu / 10.0,
+    );
     report.note(format!("{name}: all packets"), "Mb/s", bytes * 8.0 / 1e6);
     Ok(())
 }
@@ -213,7 +283,9 @@ async fn resolve((turn, (agent, queries)): (u32, (ClientAgent, Vec<Query>))) {
     sleep(START_EVERY * turn).await;
     for (number, query) in queries.iter().cycle().enumerate() {
         if agent.memory(&Caller::Anonymous).answer(query).is_none() {
-            let _ = agent.ask(query.clone(), Read::stale(&Caller::Anonymous)).await;
+            let _ = agent
+                .ask(query.clone(), Read::stale(&Caller::Anonymous))
+                .await;
         }
         if number >= queries.len() {
             sleep(Duration::from_secs(1)).await;

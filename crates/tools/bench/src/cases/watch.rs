@@ -19,7 +19,10 @@ const EVENT_BYTES: usize = 400;
 
 pub async fn one_key(options: &Options, report: &mut Report) -> Result<()> {
     let server = Server::agent(&options.program, Mode::Durable)?;
-    let change = Change { path: "/v1/kv/w".into(), bodies: [vec![b'a'; 256], vec![b'b'; 256]] };
+    let change = Change {
+        path: "/v1/kv/w".into(),
+        bodies: [vec![b'a'; 256], vec![b'b'; 256]],
+    };
     let watch = |_| "/v1/kv/w".to_owned();
     fan_out("key", &server, &watch, &change, options, report).await
 }
@@ -28,9 +31,20 @@ pub async fn one_service(options: &Options, report: &mut Report) -> Result<()> {
     let server = Server::agent(&options.program, Mode::Durable)?;
     bulk_register(&server, 1, 10).await?;
     let bodies = [instance(0, 0, "passing"), instance(0, 0, "warning")];
-    let change = Change { path: "/v1/catalog/register".into(), bodies };
+    let change = Change {
+        path: "/v1/catalog/register".into(),
+        bodies,
+    };
     let watch = |_| "/v1/health/service/s0".to_owned();
-    fan_out("service of 10 instances", &server, &watch, &change, options, report).await
+    fan_out(
+        "service of 10 instances",
+        &server,
+        &watch,
+        &change,
+        options,
+        report,
+    )
+    .await
 }
 
 /// As many services as watchers, each with its own service, of which one changes.
@@ -38,14 +52,20 @@ pub async fn each_its_service(options: &Options, report: &mut Report) -> Result<
     let server = Server::agent(&options.program, Mode::Durable)?;
     let watchers = options.size(WATCHERS);
     bulk_register(&server, watchers, 1).await?;
-    let parked = park(&server, watchers, &|number| format!("/v1/health/service/s{number}")).await?;
+    let parked = park(&server, watchers, &|number| {
+        format!("/v1/health/service/s{number}")
+    })
+    .await?;
     let mut changer = server.connect().await?;
     let before = server.cpu()?;
     // The kernel counts in hundredths of a second, so one figure needs many changes.
     for round in 0..CHANGES {
         let status = if round % 2 == 0 { "warning" } else { "passing" };
         let body = instance(round % watchers, 0, status);
-        changer.ask("PUT", "/v1/catalog/register", &body).await?.good()?;
+        changer
+            .ask("PUT", "/v1/catalog/register", &body)
+            .await?
+            .good()?;
     }
     let cpu = millis(server.cpu()?.saturating_sub(before));
     #[expect(clippy::cast_precision_loss, reason = "two hundred")]
@@ -58,7 +78,10 @@ pub async fn each_its_service(options: &Options, report: &mut Report) -> Result<
 
 /// Readers of the feed, against as many waiting requests at the bare server.
 pub async fn feed_readers(options: &Options, report: &mut Report) -> Result<()> {
-    let (server, count) = (Server::agent(&options.program, Mode::Durable)?, options.size(READERS));
+    let (server, count) = (
+        Server::agent(&options.program, Mode::Durable)?,
+        options.size(READERS),
+    );
     let (mut changer, mut readers) = (server.connect().await?, JoinSet::new());
     tokio::time::sleep(SETTLE).await;
     let before = server.rss()?;
@@ -75,8 +98,16 @@ pub async fn feed_readers(options: &Options, report: &mut Report) -> Result<()> 
     let bytes = (server.rss()? - before) / f64::from(u32::try_from(count)?);
     let changed = Instant::now();
     changer.ask("PUT", "/v1/kv/w", &[b'a'; 256]).await?.good()?;
-    let woken = readers.join_all().await.into_iter().collect::<Result<Vec<_>>>()?;
-    let last = woken.into_iter().map(|(at, _)| at).max().context("nobody read")?;
+    let woken = readers
+        .join_all()
+        .await
+        .into_iter()
+        .collect::<Result<Vec<_>>>()?;
+    let last = woken
+        .into_iter()
+        .map(|(at, _)| at)
+        .max()
+        .context("nobody read")?;
     let last = millis(last.saturating_duration_since(changed));
     drop(server);
     let bare = Server::bare(EVENT_BYTES)?;
@@ -121,9 +152,17 @@ async fn fan_out(
     let name = format!("{watchers} watchers of one {what}");
     report.note(format!("{name}, last woken"), "ms", measurement);
     report.note(format!("{name}, last woken: bare fan-out"), "ms", floor);
-    report.note(format!("{name}, last woken: ratio"), "x", measurement / floor);
+    report.note(
+        format!("{name}, last woken: ratio"),
+        "x",
+        measurement / floor,
+    );
     report.note(format!("{name}, server CPU"), "ms", cpu);
-    report.note(format!("{name}, server CPU: ratio"), "x", cpu / floor_cpu.max(CPU_TICK_MS));
+    report.note(
+        format!("{name}, server CPU: ratio"),
+        "x",
+        cpu / floor_cpu.max(CPU_TICK_MS),
+    );
     Ok(())
 }
 
@@ -138,7 +177,9 @@ async fn park(
         let mut connection = server.connect().await?;
         let path = watch(number);
         let seen = connection.ask("GET", &path, b"").await?.good()?.index;
-        connection.send("GET", &format!("{path}?index={seen}&wait=300s"), b"").await?;
+        connection
+            .send("GET", &format!("{path}?index={seen}&wait=300s"), b"")
+            .await?;
         parked.push(connection);
     }
     tokio::time::sleep(SETTLE).await;

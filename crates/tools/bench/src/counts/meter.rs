@@ -31,7 +31,11 @@ pub struct Meter {
 
 impl Meter {
     pub fn callgrind(program: &Path, profile: Option<PathBuf>) -> Result<Meter> {
-        Ok(Meter { uses_callgrind: true, profile, ..Meter::wrapping(program, CALLGRIND)? })
+        Ok(Meter {
+            uses_callgrind: true,
+            profile,
+            ..Meter::wrapping(program, CALLGRIND)?
+        })
     }
 
     pub fn native(program: &Path) -> Result<Meter> {
@@ -65,7 +69,11 @@ impl Meter {
     pub fn take(&self) -> Result<Counts> {
         let counts = self.read()?;
         Ok(Counts {
-            seconds: self.last_read.replace(Instant::now()).elapsed().as_secs_f64(),
+            seconds: self
+                .last_read
+                .replace(Instant::now())
+                .elapsed()
+                .as_secs_f64(),
             ..counts
         })
     }
@@ -79,13 +87,24 @@ impl Meter {
                 ..Counts::default()
             });
         }
-        let dump =
-            command("vgdb").arg(format!("--pid={pid}")).arg("dump").output().context("run vgdb")?;
-        ensure!(dump.status.success(), "vgdb: {}", String::from_utf8_lossy(&dump.stderr));
+        let dump = command("vgdb")
+            .arg(format!("--pid={pid}"))
+            .arg("dump")
+            .output()
+            .context("run vgdb")?;
+        ensure!(
+            dump.status.success(),
+            "vgdb: {}",
+            String::from_utf8_lossy(&dump.stderr)
+        );
         self.total.update(|count| count + 1);
-        let text =
-            fs::read_to_string(self.program().with_extension(format!("out.{}", self.total.get())))?;
-        self.profile.iter().try_for_each(|path| fs::write(path, &text))?;
+        let text = fs::read_to_string(
+            self.program()
+                .with_extension(format!("out.{}", self.total.get())),
+        )?;
+        self.profile
+            .iter()
+            .try_for_each(|path| fs::write(path, &text))?;
         read_profile(&text).context("callgrind's profile has no totals")
     }
 }
@@ -95,9 +114,14 @@ fn read_profile(text: &str) -> Option<Counts> {
     let calls = |is_counted: fn(&str) -> bool| -> f64 {
         let pairs = text.lines().zip(text.lines().skip(1));
         let counted = pairs.filter(|(line, _)| line.strip_prefix("cfn=").is_some_and(is_counted));
-        counted.filter_map(|(_, line)| number(line.strip_prefix("calls=")?, 0)).sum()
+        counted
+            .filter_map(|(_, line)| number(line.strip_prefix("calls=")?, 0))
+            .sum()
     };
-    let totals = text.lines().rev().find_map(|line| line.strip_prefix("totals:"))?;
+    let totals = text
+        .lines()
+        .rev()
+        .find_map(|line| line.strip_prefix("totals:"))?;
     Some(Counts {
         instructions: number(totals, 0)?,
         allocations: calls(|name| {

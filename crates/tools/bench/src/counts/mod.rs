@@ -26,7 +26,11 @@ pub async fn run(options: &Options) -> Result<()> {
     let mut names = PATHS.map(|(path, _)| path).to_vec();
     names.push(MACHINE_CODE);
     for name in &options.only {
-        ensure!(names.contains(&name.as_str()), "{name:?} is not one of {}", names.join(", "));
+        ensure!(
+            names.contains(&name.as_str()),
+            "{name:?} is not one of {}",
+            names.join(", ")
+        );
     }
     let is_chosen =
         |name: &str| options.only.is_empty() || options.only.iter().any(|only| only == name);
@@ -40,16 +44,30 @@ pub async fn run(options: &Options) -> Result<()> {
         .arg("--version")
         .output()
         .context("counting needs Valgrind: install it")?;
-    options.profiles.iter().try_for_each(std::fs::create_dir_all)?;
+    options
+        .profiles
+        .iter()
+        .try_for_each(std::fs::create_dir_all)?;
     println!("| per operation | instructions | allocations | system calls | wake-ups |");
     println!("|---|--:|--:|--:|--:|");
     for (path, size) in PATHS.into_iter().filter(|(path, _)| is_chosen(path)) {
         let profile = options.profiles.as_ref().map(|folder| folder.join(path));
         let meter = Meter::callgrind(&options.program, profile)?;
         let counts = measure(path, size, &options.program, meter).await?;
-        let Counts { instructions, allocations, system_calls, .. } = counts;
-        let wake_ups =
-            measure(path, size, &options.program, Meter::native(&options.program)?).await?.wake_ups;
+        let Counts {
+            instructions,
+            allocations,
+            system_calls,
+            ..
+        } = counts;
+        let wake_ups = measure(
+            path,
+            size,
+            &options.program,
+            Meter::native(&options.program)?,
+        )
+        .await?
+        .wake_ups;
         println!(
             "| {path} | {instructions:.0} | {allocations:.1} | {system_calls:.1} | {wake_ups:.1} |"
         );
@@ -64,8 +82,9 @@ pub async fn run(options: &Options) -> Result<()> {
 }
 
 async fn measure(path: &str, size: usize, program: &Path, mut meter: Meter) -> Result<Counts> {
-    let mut workload =
-        Workload::start(path, size, program, &meter.program()).await.context(path.to_owned())?;
+    let mut workload = Workload::start(path, size, program, &meter.program())
+        .await
+        .context(path.to_owned())?;
     workload.operate().await?;
     meter.take()?;
     let mut batches = Vec::new();
@@ -82,6 +101,10 @@ async fn measure(path: &str, size: usize, program: &Path, mut meter: Meter) -> R
         tokio::time::sleep(IDLE_TIME).await;
         idle_periods.push(meter.take()?);
     }
-    let samples = Samples { batch_operations: BATCH_OPERATIONS, batches, idle_periods };
+    let samples = Samples {
+        batch_operations: BATCH_OPERATIONS,
+        batches,
+        idle_periods,
+    };
     Ok(samples.per_operation())
 }

@@ -71,7 +71,9 @@ impl Workload {
         let mut _watchers = Vec::new();
         for key in (0..size).filter(|_| path == "watch") {
             let mut watcher = server.connect().await?;
-            watcher.send("GET", &format!("/v1/kv/{key}?index=999999"), b"").await?;
+            watcher
+                .send("GET", &format!("/v1/kv/{key}?index=999999"), b"")
+                .await?;
             _watchers.push(watcher);
         }
         let operation = match path {
@@ -92,7 +94,14 @@ impl Workload {
                 Operation::Dns(socket)
             }
         };
-        Ok(Workload { client, operation, count: 0, _watchers, servers: vec![server], _site: None })
+        Ok(Workload {
+            client,
+            operation,
+            count: 0,
+            _watchers,
+            servers: vec![server],
+            _site: None,
+        })
     }
 
     /// The sidecar calls its own service, so it counts both ends of a request.
@@ -105,7 +114,10 @@ impl Workload {
         let (agent, origin) = (Server::agent(program, Mode::Dev)?, Server::bare(1024)?);
         let (mut api, mut run) = (agent.connect().await?, command(counted));
         let [own, entry, public] = [origin.http.port(), free_port(), free_port()];
-        let (listen, mut sidecar) = (SocketAddr::from((Ipv4Addr::LOCALHOST, entry)), String::new());
+        let (listen, mut sidecar) = (
+            SocketAddr::from((Ipv4Addr::LOCALHOST, entry)),
+            String::new(),
+        );
         if is_sidecar {
             let defaults = br#"{"Kind": "service-defaults", "Name": "web", "Protocol": "http"}"#;
             api.ask("PUT", "/v1/config", defaults).await?.good()?;
@@ -120,9 +132,15 @@ impl Workload {
         }
         for id in 0..size {
             let service = format!(r#"{{"ID": "web{id}", "Name": "web", "Port": {own}{sidecar}}}"#);
-            api.ask("PUT", "/v1/agent/service/register", service.as_bytes()).await?.good()?;
+            api.ask("PUT", "/v1/agent/service/register", service.as_bytes())
+                .await?
+                .good()?;
         }
-        let proxy = Server::start("proxy", run.arg(format!("-http-addr={}", agent.http)), listen)?;
+        let proxy = Server::start(
+            "proxy",
+            run.arg(format!("-http-addr={}", agent.http)),
+            listen,
+        )?;
         let mut client = proxy.connect().await?;
         // Under callgrind, the first handshake may time out.
         let first = async {
@@ -164,7 +182,10 @@ impl Workload {
         let (client, count) = (&mut self.client, self.count);
         match &mut self.operation {
             Operation::Put => {
-                _ = client.ask("PUT", &format!("/v1/kv/{count:08}"), &VALUE).await?.good()?
+                _ = client
+                    .ask("PUT", &format!("/v1/kv/{count:08}"), &VALUE)
+                    .await?
+                    .good()?
             }
             Operation::Get(path) => _ = client.ask("GET", path, b"").await?.good()?,
             Operation::Dns(socket) => {
@@ -174,10 +195,15 @@ impl Workload {
                 ensure!(answer[7] > 0, "an answer has no records");
             }
             Operation::Watch(watcher, index) => {
-                watcher.send("GET", &format!("/v1/kv/key?index={index}"), b"").await?;
+                watcher
+                    .send("GET", &format!("/v1/kv/key?index={index}"), b"")
+                    .await?;
                 sleep(PAUSE).await;
                 began = Instant::now();
-                client.ask("PUT", &format!("/v1/kv/key?flags={count}"), &VALUE).await?.good()?;
+                client
+                    .ask("PUT", &format!("/v1/kv/key?flags={count}"), &VALUE)
+                    .await?
+                    .good()?;
                 *index = watcher.receive().await?.good()?.index;
             }
         }

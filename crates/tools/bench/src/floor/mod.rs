@@ -38,7 +38,9 @@ type Client = oneshot::Sender<()>;
 /// must be listening.
 pub fn lead(address: SocketAddr, file: &Path, followers: &[SocketAddr]) -> Result<()> {
     let file = LogFile::create(file, FILE_BYTES)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()?;
     runtime.block_on(async {
         let commits = Arc::new(Commits::new(1 + followers.len()));
         let (mut tasks, mut streams) = (JoinSet::new(), Vec::new());
@@ -46,7 +48,11 @@ pub fn lead(address: SocketAddr, file: &Path, followers: &[SocketAddr]) -> Resul
             let stream = TcpStream::connect(follower).await?;
             stream.set_nodelay(true)?;
             let (acknowledgements, batches) = stream.into_split();
-            tasks.spawn(read_acknowledgements(process, acknowledgements, commits.clone()));
+            tasks.spawn(read_acknowledgements(
+                process,
+                acknowledgements,
+                commits.clone(),
+            ));
             streams.push(batches);
         }
         let (puts, queue) = sync_channel(PUTS_WAITING_MAX);
@@ -76,7 +82,9 @@ async fn answer(
     puts: &SyncSender<Put>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>> {
-    let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await;
+    let body = Limited::new(request.into_body(), BODY_BYTES_MAX)
+        .collect()
+        .await;
     let body = body.map_err(|error| anyhow!(error))?.to_bytes();
     let (client, durable) = oneshot::channel();
     puts.try_send(Put { body, client })?;

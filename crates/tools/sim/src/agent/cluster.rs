@@ -47,7 +47,9 @@ pub fn write_external(world: &mut World, command: CatalogCommand) {
 
 /// Adds a write of the agent.
 pub fn propose(world: &mut World, command: Command) {
-    let Command::Catalog(command) = command else { return };
+    let Command::Catalog(command) = command else {
+        return;
+    };
     world.cluster.writes += 1;
     let (number, epoch) = (world.cluster.writes, world.host.epoch);
     let write_behavior = match world.cluster.write_behavior {
@@ -58,7 +60,11 @@ pub fn propose(world: &mut World, command: Command) {
     let rng = &mut world.rng.latency;
     let usual = rng.around(USUAL);
     let give_up = rng.between(GIVEN_UP.0, GIVEN_UP.1);
-    let by = |reports| Writer::Agent { number, epoch, reports };
+    let by = |reports| Writer::Agent {
+        number,
+        epoch,
+        reports,
+    };
     let report = |world: &mut World, delay| {
         let event = AgentEvent::Reported(WriteResult::Failed);
         world.queue.after(delay, Event::Agent(epoch, event));
@@ -99,7 +105,9 @@ pub fn apply(world: &mut World) -> RuleResult {
     if world.cluster.log.front().is_none_or(|write| write.at > now) {
         return Ok(());
     }
-    let Some(write) = world.cluster.log.pop_front() else { return Ok(()) };
+    let Some(write) = world.cluster.log.pop_front() else {
+        return Ok(());
+    };
     done(world, write)
 }
 
@@ -116,7 +124,11 @@ fn done(world: &mut World, write: Write) -> RuleResult {
             world.cluster.foreign = Foreign::of(&world.cluster.view(), server);
             Ok(())
         }
-        Writer::Agent { number, epoch, reports } => {
+        Writer::Agent {
+            number,
+            epoch,
+            reports,
+        } => {
             let before = world.cluster.services_now();
             world.note("apply", number, format_args!("{:?}", write.command));
             let outcome = world.cluster.apply(write.command);
@@ -182,6 +194,8 @@ pub fn read(world: &mut World) -> Option<CatalogSnapshot> {
     if let Some(agent) = &mut world.agent {
         agent.reading = Some(view);
     }
-    world.queue.after(delay, Event::Agent(epoch, AgentEvent::CatalogRead));
+    world
+        .queue
+        .after(delay, Event::Agent(epoch, AgentEvent::CatalogRead));
     None
 }

@@ -46,11 +46,17 @@ impl Cluster {
     }
 
     pub fn service(&self, id: &str) -> Option<Arc<ServiceRow>> {
-        self.view().catalog().service(&NODE.into(), &id.into()).cloned()
+        self.view()
+            .catalog()
+            .service(&NODE.into(), &id.into())
+            .cloned()
     }
 
     pub fn check(&self, id: &str) -> Option<Arc<CheckRow>> {
-        self.view().catalog().check(&NODE.into(), &id.into()).cloned()
+        self.view()
+            .catalog()
+            .check(&NODE.into(), &id.into())
+            .cloned()
     }
 
     /// The rows of the agent's node in the catalog.
@@ -80,11 +86,20 @@ impl Cluster {
     pub fn apply(&mut self, command: CatalogCommand) -> Outcome {
         let at = LogIndex(self.store.at().0 + 1);
         let command = Command::Catalog(command);
-        self.store.apply(&Entry { at, stamp: Stamp::default(), command }).outcome
+        self.store
+            .apply(&Entry {
+                at,
+                stamp: Stamp::default(),
+                command,
+            })
+            .outcome
     }
 
     pub fn services_now(&self) -> BTreeSet<String> {
-        self.services().iter().map(|row| row.id.to_string()).collect()
+        self.services()
+            .iter()
+            .map(|row| row.id.to_string())
+            .collect()
     }
 }
 

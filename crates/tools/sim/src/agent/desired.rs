@@ -108,7 +108,10 @@ impl Kind {
 impl DesiredCheck {
     /// True if both describe the same check. Only the initial status may differ.
     pub fn is_same(&self, other: &DesiredCheck) -> bool {
-        DesiredCheck { initial: other.initial.clone(), ..self.clone() } == *other
+        DesiredCheck {
+            initial: other.initial.clone(),
+            ..self.clone()
+        } == *other
     }
 
     /// The notes, which contain the version.
@@ -153,12 +156,17 @@ impl DesiredCheck {
 
 /// Converts a duration to the format of the API.
 fn span<T: std::str::FromStr + Default>(span: Duration) -> T {
-    format!("{}ms", span.as_millis()).parse().unwrap_or_default()
+    format!("{}ms", span.as_millis())
+        .parse()
+        .unwrap_or_default()
 }
 
 impl DesiredService {
     fn definition(&self) -> ServiceDefinition {
-        let checks = self.checks.iter().map(|check| check.registration().into_definition());
+        let checks = self
+            .checks
+            .iter()
+            .map(|check| check.registration().into_definition());
         let mut definition = ServiceDefinition {
             id: self.id.clone(),
             name: self.name.clone(),
@@ -174,7 +182,10 @@ impl DesiredService {
     }
 
     fn declared(&self) -> DeclaredService {
-        DeclaredService { definition: self.definition(), source: String::new() }
+        DeclaredService {
+            definition: self.definition(),
+            source: String::new(),
+        }
     }
 }
 
@@ -193,12 +204,20 @@ impl Desired {
             Desired::Deregister(id) => Request::DeregisterService(id.as_str().into()),
             Desired::RegisterCheck(check) => Request::RegisterCheck(Box::new(check.registration())),
             Desired::DeregisterCheck(id) => Request::DeregisterCheck(id.as_str().into()),
-            Desired::Ttl { check, status, output } => Request::UpdateTtl(TtlUpdate {
+            Desired::Ttl {
+                check,
+                status,
+                output,
+            } => Request::UpdateTtl(TtlUpdate {
                 check: check.as_str().into(),
                 status: status.clone(),
                 output: output.clone(),
             }),
-            Desired::Maintain { service, enable, reason } => Request::Maintain {
+            Desired::Maintain {
+                service,
+                enable,
+                reason,
+            } => Request::Maintain {
                 token: Default::default(),
                 service: service.as_deref().map(Into::into),
                 enable: *enable,

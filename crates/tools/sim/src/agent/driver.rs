@@ -52,7 +52,10 @@ impl Simulated for World {
 
     fn files(&self) -> Vec<(String, u64)> {
         let names = self.disk.list().unwrap_or_default();
-        names.into_iter().map(|name| (name.clone(), self.disk.len(&name).unwrap_or(0))).collect()
+        names
+            .into_iter()
+            .map(|name| (name.clone(), self.disk.len(&name).unwrap_or(0)))
+            .collect()
     }
 }
 
@@ -111,8 +114,14 @@ fn quiet(world: &mut World) -> RuleResult {
         run_until(world, world.now() + WRITE_AWAITED)?;
     }
     let Some(agent) = &world.agent else {
-        let what = format!("no agent runs at {:?}, long after the last fault", world.now());
-        return Err(Violation { rule: "an agent recovers", what });
+        let what = format!(
+            "no agent runs at {:?}, long after the last fault",
+            world.now()
+        );
+        return Err(Violation {
+            rule: "an agent recovers",
+            what,
+        });
     };
     let wait = world.setup.output_interval * 3 / 2 + OUTPUT_SLACK;
     let since = world.now().saturating_sub(wait);
@@ -125,7 +134,11 @@ fn quiet(world: &mut World) -> RuleResult {
 /// Checks that nothing is overdue.
 fn audit(world: &mut World) -> RuleResult {
     world.queue.after(AUDIT, Event::Audit);
-    let Some(now) = world.host.look(world.now()).filter(|_| world.agent.is_some()) else {
+    let Some(now) = world
+        .host
+        .look(world.now())
+        .filter(|_| world.agent.is_some())
+    else {
         return Ok(());
     };
     for check in world.model.checks.values() {

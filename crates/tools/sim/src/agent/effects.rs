@@ -56,19 +56,31 @@ fn probe(world: &mut World, request: ProbeRequest, now: Moment) -> RuleResult {
     let incarnation = model::probing(&mut world.model, check, number);
     result::begins(incarnation.is_some(), check)?;
     let (result, takes) = targets::try_once(world, &request, number);
-    world.note("probe", number, format_args!("{check} finds {:?} in {takes:?}", result.status));
-    let probing = RunningProbe { result, incarnation: incarnation.unwrap_or(0), began: now.mark };
+    world.note(
+        "probe",
+        number,
+        format_args!("{check} finds {:?} in {takes:?}", result.status),
+    );
+    let probing = RunningProbe {
+        result,
+        incarnation: incarnation.unwrap_or(0),
+        began: now.mark,
+    };
     if let Some(agent) = &mut world.agent {
         agent.probes.insert(number, probing);
     }
     let epoch = world.host.epoch;
-    world.queue.after(takes, Event::Agent(epoch, AgentEvent::Probed(number)));
+    world
+        .queue
+        .after(takes, Event::Agent(epoch, AgentEvent::Probed(number)));
     Ok(())
 }
 
 fn persist(world: &mut World, save: Save) -> RuleResult {
     let seq = world.model.seq;
-    let Some(agent) = &mut world.agent else { return Ok(()) };
+    let Some(agent) = &mut world.agent else {
+        return Ok(());
+    };
     journal::begins(agent.saving.is_none())?;
     agent.saving = Some((save, seq));
     let mut latency = world.rng.latency.around(SAVE);
@@ -81,6 +93,8 @@ fn persist(world: &mut World, save: Save) -> RuleResult {
     world.disk.state().is_writing_file = true;
     nemesis::start_operation(world, latency);
     let epoch = world.host.epoch;
-    world.queue.after(latency, Event::Agent(epoch, AgentEvent::Saved));
+    world
+        .queue
+        .after(latency, Event::Agent(epoch, AgentEvent::Saved));
     Ok(())
 }

@@ -39,7 +39,10 @@ pub fn begin(world: &mut World) {
 }
 
 fn next(world: &mut World) {
-    let delay = world.rng.external_writers.around(world.setup.external_write_every);
+    let delay = world
+        .rng
+        .external_writers
+        .around(world.setup.external_write_every);
     world.queue.after(delay, Event::ExternalWrite);
 }
 
@@ -73,23 +76,33 @@ pub fn step(world: &mut World) {
         }
         2..4 => {
             let row = Some(service(number, &id));
-            ("external write: service on the agent's node", register(desired::node(), row, None))
+            (
+                "external write: service on the agent's node",
+                register(desired::node(), row, None),
+            )
         }
         4..6 => {
             let command = register(desired::node(), None, Some(&check));
             ("external write: check on the agent's node", command)
         }
         6..8 => match tagged(&world.cluster, number, &id) {
-            Some(row) => {
-                ("external write: tags changed", register(desired::node(), Some(row), None))
-            }
+            Some(row) => (
+                "external write: tags changed",
+                register(desired::node(), Some(row), None),
+            ),
             None => return,
         },
         8 => {
             let mut node = desired::node();
             node.address = format!("10.9.9.{}", number % 250);
-            let changed = Register { skip_node_update: false, ..bare(node) };
-            ("external write: node changed", CatalogCommand::Register(Box::new(changed)))
+            let changed = Register {
+                skip_node_update: false,
+                ..bare(node)
+            };
+            (
+                "external write: node changed",
+                CatalogCommand::Register(Box::new(changed)),
+            )
         }
         9 => ("external write: service removed", gone(Some(&id), None)),
         10 => ("external write: check removed", gone(None, Some(&check))),
@@ -115,15 +128,28 @@ fn tagged(cluster: &Cluster, number: u64, id: &str) -> Option<ServiceRow> {
 }
 
 fn other(node: &str) -> NodeRow {
-    NodeRow { id: String::new(), node: node.into(), address: "10.1.1.1".into(), ..desired::node() }
+    NodeRow {
+        id: String::new(),
+        node: node.into(),
+        address: "10.1.1.1".into(),
+        ..desired::node()
+    }
 }
 
 fn bare(node: NodeRow) -> Register {
-    Register { node, skip_node_update: true, service: None, checks: Vec::new() }
+    Register {
+        node,
+        skip_node_update: true,
+        service: None,
+        checks: Vec::new(),
+    }
 }
 
 fn register(node: NodeRow, service: Option<ServiceRow>, check: Option<&str>) -> CatalogCommand {
-    let of = service.as_ref().map(|row| row.id.clone()).unwrap_or_default();
+    let of = service
+        .as_ref()
+        .map(|row| row.id.clone())
+        .unwrap_or_default();
     let checks = check.map(|id| CheckRow {
         node: node.node.clone(),
         id: id.into(),
@@ -134,7 +160,11 @@ fn register(node: NodeRow, service: Option<ServiceRow>, check: Option<&str>) -> 
         ..CheckRow::default()
     });
     let checks = checks.into_iter().collect();
-    CatalogCommand::Register(Box::new(Register { service, checks, ..bare(node) }))
+    CatalogCommand::Register(Box::new(Register {
+        service,
+        checks,
+        ..bare(node)
+    }))
 }
 
 fn service(number: u64, id: &str) -> ServiceRow {
@@ -160,8 +190,14 @@ pub fn items_of(command: &CatalogCommand, cluster: &Cluster) -> Vec<Item> {
     };
     match command {
         CatalogCommand::Register(registration) if registration.node.node.as_str() == NODE => {
-            let service = registration.service.iter().map(|row| Item::Service(row.id.to_string()));
-            let checks = registration.checks.iter().map(|row| Item::Check(row.id.to_string()));
+            let service = registration
+                .service
+                .iter()
+                .map(|row| Item::Service(row.id.to_string()));
+            let checks = registration
+                .checks
+                .iter()
+                .map(|row| Item::Check(row.id.to_string()));
             service.chain(checks).collect()
         }
         CatalogCommand::Deregister(removal) if removal.node.as_str() == NODE => all(),

@@ -31,7 +31,9 @@ pub fn apply_input(
     let mut summary = InputSummary::default();
     match (input, probing) {
         (Input::Request(request, _), _) => {
-            let Some(op) = world.clients.op_mut(*request) else { return summary };
+            let Some(op) = world.clients.op_mut(*request) else {
+                return summary;
+            };
             let expected = world.model.requested(&op.desired, now);
             op.arrived = Some(ExpectedResult {
                 seq: world.model.seq,
@@ -44,7 +46,9 @@ pub fn apply_input(
             match &op.desired {
                 Desired::Register { service, .. } => world.rules.zombie.registers(&service.id),
                 Desired::Declare(services) => {
-                    services.iter().for_each(|service| world.rules.zombie.registers(&service.id));
+                    services
+                        .iter()
+                        .for_each(|service| world.rules.zombie.registers(&service.id));
                 }
                 _ => {}
             }
@@ -90,7 +94,9 @@ pub fn shows(
     for effect in effects {
         match effect {
             Effect::Publish(changes) => {
-                changes.into_iter().for_each(|change| show(world, change, &mut changed));
+                changes
+                    .into_iter()
+                    .for_each(|change| show(world, change, &mut changed));
             }
             Effect::Note(Note::ServiceRemoved { service, check, .. }) => {
                 removed.insert(service.to_string(), check.to_string());
@@ -114,7 +120,9 @@ pub fn shows(
 
 fn show(world: &mut World, change: Change, changed: &mut SortedSet<Item>) {
     let now = world.queue.now();
-    let Some(agent) = &mut world.agent else { return };
+    let Some(agent) = &mut world.agent else {
+        return;
+    };
     match change {
         Change::Service(id, row) => {
             match row {
@@ -143,7 +151,9 @@ fn service(
     summary: &InputSummary,
     now: Moment,
 ) -> RuleResult {
-    let Some(agent) = &world.agent else { return Ok(()) };
+    let Some(agent) = &world.agent else {
+        return Ok(());
+    };
     match (agent.services.get(id), world.model.services.get(id)) {
         (None, None) => Ok(()),
         (None, Some(_)) => {
@@ -179,7 +189,9 @@ fn service(
 }
 
 fn check(world: &mut World, id: &str, now: Moment) -> RuleResult {
-    let Some(agent) = &world.agent else { return Ok(()) };
+    let Some(agent) = &world.agent else {
+        return Ok(());
+    };
     let (row, expected) = match (agent.checks.get(id), world.model.checks.get_mut(id)) {
         (None, None) => return Ok(()),
         (None, Some(expected)) => {
@@ -190,7 +202,9 @@ fn check(world: &mut World, id: &str, now: Moment) -> RuleResult {
     };
     let status = row.status.clone();
     if !shows_check(expected, row) {
-        return Err(result::invented(&format!("{row:?} is shown, not {expected:?}")));
+        return Err(result::invented(&format!(
+            "{row:?} is shown, not {expected:?}"
+        )));
     }
     if matches!(expected.desired.kind, Kind::Alias(_)) {
         return Ok(());
@@ -211,10 +225,14 @@ fn check(world: &mut World, id: &str, now: Moment) -> RuleResult {
         return Ok(());
     }
     if !matches!(expected.desired.kind, Kind::Ttl(_)) || !expired {
-        return Err(result::invented(&format!("{row:?} is shown, not {expected:?}")));
+        return Err(result::invented(&format!(
+            "{row:?} is shown, not {expected:?}"
+        )));
     }
     critical_time::expired(expected, now.mark)?;
-    expected.states.extend(std::mem::take(&mut expected.candidates));
+    expected
+        .states
+        .extend(std::mem::take(&mut expected.candidates));
     let output = row.output.clone();
     model::expired(&mut world.model, id, &output, now);
     world.stats.count("expired TTL checks", 1);
@@ -224,7 +242,9 @@ fn check(world: &mut World, id: &str, now: Moment) -> RuleResult {
 /// Checks the state after a step: the published rows that the input concerns, alias checks and
 /// overdue removals.
 pub fn after(world: &mut World, summary: &InputSummary, now: Moment) -> RuleResult {
-    let Some(agent) = &world.agent else { return Ok(()) };
+    let Some(agent) = &world.agent else {
+        return Ok(());
+    };
     for item in &world.model.touched {
         match item {
             Item::Service(id) => {
@@ -251,7 +271,11 @@ pub fn after(world: &mut World, summary: &InputSummary, now: Moment) -> RuleResu
         }
     }
     followers(world, now)?;
-    match summary.failed.as_ref().and_then(|id| world.model.checks.get(id)) {
+    match summary
+        .failed
+        .as_ref()
+        .and_then(|id| world.model.checks.get(id))
+    {
         Some(check) => removal_time::failed(check, now.mark),
         None => Ok(()),
     }
@@ -259,19 +283,24 @@ pub fn after(world: &mut World, summary: &InputSummary, now: Moment) -> RuleResu
 
 /// Checks that alias checks have the status of their service.
 fn followers(world: &mut World, now: Moment) -> RuleResult {
-    let Some(agent) = &world.agent else { return Ok(()) };
+    let Some(agent) = &world.agent else {
+        return Ok(());
+    };
     let follows = |kind: &Kind| match kind {
         Kind::Alias(target) => Some(target.clone()),
         _ => None,
     };
     let all = world.model.checks.iter();
-    let all: Vec<(String, String)> =
-        all.filter_map(|(id, check)| Some((id.clone(), follows(&check.desired.kind)?))).collect();
+    let all: Vec<(String, String)> = all
+        .filter_map(|(id, check)| Some((id.clone(), follows(&check.desired.kind)?)))
+        .collect();
     for (id, target) in all {
         let expected = world.model.alias_status(&target);
         let row = agent.checks.get(&id);
         let same = row.is_some_and(|row| row.status == expected);
-        result::shown(same, || format!("{id} follows {target}, {expected:?}: {row:?}"))?;
+        result::shown(same, || {
+            format!("{id} follows {target}, {expected:?}: {row:?}")
+        })?;
         let seq = world.model.seq;
         if let Some(check) = world.model.checks.get_mut(&id) {
             check.candidates.clear();

@@ -53,7 +53,11 @@ pub struct Boot {
 
 impl Boot {
     pub fn first() -> Boot {
-        Boot { up_at: Duration::ZERO, is_fresh: false, heartbeat: None }
+        Boot {
+            up_at: Duration::ZERO,
+            is_fresh: false,
+            heartbeat: None,
+        }
     }
 
     /// Writes the heartbeat file.
@@ -63,11 +67,16 @@ impl Boot {
 
     /// The downtime that an agent finds if it starts now.
     pub fn downtime(&self, now: Duration) -> Downtime {
-        self.heartbeat.map_or(Downtime::Reboot, |last| Downtime::between(last, self.clocks(now)))
+        self.heartbeat.map_or(Downtime::Reboot, |last| {
+            Downtime::between(last, self.clocks(now))
+        })
     }
 
     fn clocks(&self, now: Duration) -> Heartbeat {
-        Heartbeat { unix_time: now, uptime: now.saturating_sub(self.up_at) }
+        Heartbeat {
+            unix_time: now,
+            uptime: now.saturating_sub(self.up_at),
+        }
     }
 }
 
@@ -164,10 +173,17 @@ impl Host {
 
     /// The process makes a step. Returns the current point in time.
     pub fn step(&mut self, now: Duration) -> Mark {
-        let mut mark = Mark { clock: self.clock(now), ..self.last };
+        let mut mark = Mark {
+            clock: self.clock(now),
+            ..self.last
+        };
         if !self.gap.is_zero() {
             let noticed = self.gap > GAP_UNNOTICED;
-            mark.least_lost += if noticed { self.gap } else { self.reported_gap.min(self.gap) };
+            mark.least_lost += if noticed {
+                self.gap
+            } else {
+                self.reported_gap.min(self.gap)
+            };
             mark.most_lost += mark.clock.saturating_sub(self.last.clock);
             self.gap = Duration::ZERO;
             self.reported_gap = Duration::ZERO;
@@ -179,7 +195,10 @@ impl Host {
     /// The current point in time without a step; none during or after a gap.
     pub fn look(&self, now: Duration) -> Option<Mark> {
         let runs = self.gap.is_zero() && self.paused_until(now).is_none();
-        runs.then(|| Mark { clock: self.clock(now), ..self.last })
+        runs.then(|| Mark {
+            clock: self.clock(now),
+            ..self.last
+        })
     }
 
     /// Reports the length of a suspension to the process.

@@ -53,7 +53,9 @@ pub fn inject_next(world: &mut World) -> RuleResult {
     if !world.host.faults_enabled {
         return Ok(());
     }
-    let Some(fault) = world.rng.nemesis.pick(&world.setup.faults).copied() else { return Ok(()) };
+    let Some(fault) = world.rng.nemesis.pick(&world.setup.faults).copied() else {
+        return Ok(());
+    };
     if world.rng.nemesis.chance(WAITS_PER_MILLE) {
         world.host.waiting.push(fault);
         return Ok(());
@@ -102,7 +104,11 @@ pub fn inject(world: &mut World, fault: Fault) -> RuleResult {
             heal_after(world, LastingFault::Full);
         }
         Fault::SlowDisk => {
-            let mean = world.rng.nemesis.around(SLOW_SAVE.1 / 4).clamp(SLOW_SAVE.0, SLOW_SAVE.1);
+            let mean = world
+                .rng
+                .nemesis
+                .around(SLOW_SAVE.1 / 4)
+                .clamp(SLOW_SAVE.0, SLOW_SAVE.1);
             world.host.slow_disk = Some(mean);
             heal_after(world, LastingFault::Slow);
         }
@@ -114,7 +120,11 @@ pub fn inject(world: &mut World, fault: Fault) -> RuleResult {
             world.count_fault("wall clock jumped");
         }
         Fault::ClockGap => {
-            let gap = world.rng.nemesis.around(CLOCK_GAP_MAX / 6).min(CLOCK_GAP_MAX);
+            let gap = world
+                .rng
+                .nemesis
+                .around(CLOCK_GAP_MAX / 6)
+                .min(CLOCK_GAP_MAX);
             let now = world.now();
             world.host.clock_gap(now, gap);
             world.count_fault("monotonic clock jumped");
@@ -145,7 +155,11 @@ fn arm(world: &mut World, power: bool) {
     let calls = u32::try_from(world.rng.nemesis.below(CALLS_MAX)).unwrap_or(0);
     world.host.dies_with_power = power;
     world.disk.state().faults.die_after_calls = Some(calls);
-    world.count_fault(if power { "power lost at a call" } else { "killed at a call" });
+    world.count_fault(if power {
+        "power lost at a call"
+    } else {
+        "killed at a call"
+    });
 }
 
 fn stand_still(world: &mut World, fault: Fault) {
@@ -153,7 +167,11 @@ fn stand_still(world: &mut World, fault: Fault) {
     if world.agent.is_none() || world.host.paused_until(now).is_some() {
         return;
     }
-    let length = world.rng.nemesis.around((PAUSE.0 + PAUSE.1) / 4).clamp(PAUSE.0, PAUSE.1);
+    let length = world
+        .rng
+        .nemesis
+        .around((PAUSE.0 + PAUSE.1) / 4)
+        .clamp(PAUSE.0, PAUSE.1);
     let until = now + length;
     match fault {
         Fault::Suspend => {
@@ -164,7 +182,9 @@ fn stand_still(world: &mut World, fault: Fault) {
         Fault::SuspendReported => {
             let span = world.host.pause(now, until);
             let epoch = world.host.epoch;
-            world.queue.at(until, Event::Agent(epoch, AgentEvent::Woken(span)));
+            world
+                .queue
+                .at(until, Event::Agent(epoch, AgentEvent::Woken(span)));
             world.count_fault("machine suspended with a notification");
         }
         _ => {

@@ -51,7 +51,12 @@ pub fn crash(world: &mut World, end: End, why: &str) -> RuleResult {
             stop(world, *agent);
         } else if let Some((save, _)) = agent.saving {
             let calls = u32::try_from(world.rng.nemesis.below(CALLS_OF_SAVE)).unwrap_or(0);
-            world.disk.state().faults.die_after_calls.get_or_insert(calls);
+            world
+                .disk
+                .state()
+                .faults
+                .die_after_calls
+                .get_or_insert(calls);
             // The save may fail at any call.
             let _ = save.write_to(&mut world.disk);
             world.count_fault("ended within a save");
@@ -106,11 +111,14 @@ fn begin_reboot(world: &mut World) -> (Duration, Duration) {
 /// Stops the agent.
 fn stop(world: &mut World, agent: Agent) {
     let saved = agent.saving.map(|(save, seq)| {
-        save.write_to(&mut world.disk).map_err(|error| error.to_string())?;
+        save.write_to(&mut world.disk)
+            .map_err(|error| error.to_string())?;
         world.model.is_saved(seq);
         Ok(())
     });
-    let Some(save) = agent.core.stop(saved) else { return };
+    let Some(save) = agent.core.stop(saved) else {
+        return;
+    };
     match save.write_to(&mut world.disk) {
         Ok(()) => world.model.is_saved(world.model.seq),
         Err(_) => world.count_fault("stopped without its last save"),
@@ -132,10 +140,16 @@ pub fn start(world: &mut World) -> RuleResult {
     world.host.start(now);
     let wall_ms_at_zero = world.host.wall_ms(now);
     let settings = settings(world, wall_ms_at_zero);
-    let core = AgentCore::after_downtime(settings, &bytes, downtime).map_err(|error| {
-        Violation { rule: "an agent recovers", what: format!("of {} bytes: {error}", bytes.len()) }
-    })?;
-    world.note("start", world.host.epoch, format_args!("{downtime:?}, from {} bytes", bytes.len()));
+    let core =
+        AgentCore::after_downtime(settings, &bytes, downtime).map_err(|error| Violation {
+            rule: "an agent recovers",
+            what: format!("of {} bytes: {error}", bytes.len()),
+        })?;
+    world.note(
+        "start",
+        world.host.epoch,
+        format_args!("{downtime:?}, from {} bytes", bytes.len()),
+    );
     world.stats.count("starts", 1);
     world.agent = Some(Box::new(Agent {
         core,
@@ -151,8 +165,15 @@ pub fn start(world: &mut World) -> RuleResult {
         timer: 0,
     }));
     // The model knows of every reboot, whatever the agent has concluded.
-    let downtime = if world.boot.is_fresh { Downtime::Reboot } else { downtime };
-    world.starting = Some(Restart { downtime, clocks_diverged });
+    let downtime = if world.boot.is_fresh {
+        Downtime::Reboot
+    } else {
+        downtime
+    };
+    world.starting = Some(Restart {
+        downtime,
+        clocks_diverged,
+    });
     step(world, Input::Tick)?;
     client::declare(world);
     Ok(())
@@ -173,7 +194,10 @@ fn settings(world: &mut World, wall_ms_at_zero: u64) -> Settings {
 
 /// A probe is complete.
 pub fn probed(world: &mut World, number: u64) -> RuleResult {
-    let ended = world.agent.as_mut().and_then(|agent| agent.probes.remove(&number));
+    let ended = world
+        .agent
+        .as_mut()
+        .and_then(|agent| agent.probes.remove(&number));
     let Some(probing) = ended else { return Ok(()) };
     let input = Input::Probed(Box::new(probing.result.clone()));
     step_with(world, input, Some(&probing))
@@ -192,17 +216,28 @@ fn step_with(world: &mut World, input: Input, mut probing: Option<&RunningProbe>
             world.host.report_gap(*span);
         }
         let mark = world.host.step(now);
-        let Some(agent) = &world.agent else { return Ok(()) };
-        let moment = Moment { mark, wall_ms_at_zero: agent.wall_ms_at_zero };
+        let Some(agent) = &world.agent else {
+            return Ok(());
+        };
+        let moment = Moment {
+            mark,
+            wall_ms_at_zero: agent.wall_ms_at_zero,
+        };
         let summary = judge::apply_input(world, &input, probing.take(), moment);
-        let Some(agent) = &mut world.agent else { return Ok(()) };
+        let Some(agent) = &mut world.agent else {
+            return Ok(());
+        };
         let effects = agent.core.step(mark.clock, input);
         let effects = judge::shows(world, effects, &summary, moment)?;
         judge::after(world, &summary, moment)?;
         next = effects::perform(world, effects, moment)?;
     }
     // Production writes a heartbeat less often, but may do so after any step.
-    if world.agent.as_ref().is_some_and(|agent| agent.core.may_write_heartbeat()) {
+    if world
+        .agent
+        .as_ref()
+        .is_some_and(|agent| agent.core.may_write_heartbeat())
+    {
         world.boot.record_heartbeat(world.queue.now());
     }
     set_timer(world);
@@ -211,9 +246,16 @@ fn step_with(world: &mut World, input: Input, mut probing: Option<&RunningProbe>
 
 /// Checks the restored state after the agent has published it.
 pub fn came_back(world: &mut World, moment: Moment) -> RuleResult {
-    let Some(start) = world.starting.take() else { return Ok(()) };
-    let Some(agent) = &world.agent else { return Ok(()) };
-    let shown = super::model::PublishedRows { services: &agent.services, checks: &agent.checks };
+    let Some(start) = world.starting.take() else {
+        return Ok(());
+    };
+    let Some(agent) = &world.agent else {
+        return Ok(());
+    };
+    let shown = super::model::PublishedRows {
+        services: &agent.services,
+        checks: &agent.checks,
+    };
     restart::came_back(&mut world.model, &shown, moment, start)?;
     if world.boot.is_fresh {
         world.boot.is_fresh = false;
@@ -223,8 +265,13 @@ pub fn came_back(world: &mut World, moment: Moment) -> RuleResult {
 }
 
 fn set_timer(world: &mut World) {
-    let Some(agent) = &mut world.agent else { return };
-    let due = agent.core.next_deadline().map(|clock| world.host.time_of(clock));
+    let Some(agent) = &mut world.agent else {
+        return;
+    };
+    let due = agent
+        .core
+        .next_deadline()
+        .map(|clock| world.host.time_of(clock));
     if due == agent.timer_at && due.is_some_and(|due| due > world.queue.now()) {
         return;
     }
@@ -232,7 +279,9 @@ fn set_timer(world: &mut World) {
     agent.timer += 1;
     let (epoch, timer) = (world.host.epoch, agent.timer);
     if let Some(due) = due {
-        world.queue.at(due, Event::Agent(epoch, AgentEvent::Timer(timer)));
+        world
+            .queue
+            .at(due, Event::Agent(epoch, AgentEvent::Timer(timer)));
     }
 }
 
@@ -268,7 +317,11 @@ pub fn saved(world: &mut World) -> RuleResult {
     };
     if dead {
         world.count_fault("ended within a save");
-        let end = if world.host.dies_with_power { End::PowerLoss } else { End::Kill };
+        let end = if world.host.dies_with_power {
+            End::PowerLoss
+        } else {
+            End::Kill
+        };
         return crash(world, end, "at a call");
     }
     match &result {
@@ -281,5 +334,8 @@ pub fn saved(world: &mut World) -> RuleResult {
             world.count_fault("save failed");
         }
     }
-    step(world, Input::Persisted(result.map_err(|error| error.to_string())))
+    step(
+        world,
+        Input::Persisted(result.map_err(|error| error.to_string())),
+    )
 }

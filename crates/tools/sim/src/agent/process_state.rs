@@ -46,9 +46,17 @@ impl Agent {
 
     /// True if the check had this output at any time since `since`.
     pub fn said_since(&self, check: &str, output: &str, since: Duration) -> bool {
-        let Some(said) = self.said.get(check) else { return false };
-        let ends = said.iter().skip(1).map(|(next, _)| *next).chain([Duration::MAX]);
-        said.iter().zip(ends).any(|((_, text), end)| text == output && end >= since)
+        let Some(said) = self.said.get(check) else {
+            return false;
+        };
+        let ends = said
+            .iter()
+            .skip(1)
+            .map(|(next, _)| *next)
+            .chain([Duration::MAX]);
+        said.iter()
+            .zip(ends)
+            .any(|((_, text), end)| text == output && end >= since)
     }
 }
 

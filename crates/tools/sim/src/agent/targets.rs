@@ -56,14 +56,23 @@ pub struct Targets {
 impl Targets {
     pub fn new(rng: &mut crate::rng::Rng) -> Targets {
         let behave = PORTS.map(|_| Behavior::Well).collect();
-        Targets { behave, talks: PORTS.map(|_| rng.chance(500)).collect(), probes: 0 }
+        Targets {
+            behave,
+            talks: PORTS.map(|_| rng.chance(500)).collect(),
+            probes: 0,
+        }
     }
 }
 
 /// Changes the behaviour of a target, and schedules the next change.
 pub fn change(world: &mut World, at: usize) {
     if world.host.faults_enabled {
-        let ways = world.rng.targets.pick(&BEHAVIORS).copied().unwrap_or_default();
+        let ways = world
+            .rng
+            .targets
+            .pick(&BEHAVIORS)
+            .copied()
+            .unwrap_or_default();
         if let Some(behaves) = world.targets.behave.get_mut(at) {
             *behaves = ways;
         }
@@ -99,10 +108,24 @@ pub fn try_once(world: &mut World, request: &ProbeRequest, number: u64) -> (Prob
     if takes == limit {
         world.stats.count("probes that timed out", 1);
     }
-    let output = if talks { format!("{text}, {number}") } else { text.to_owned() };
+    let output = if talks {
+        format!("{text}, {number}")
+    } else {
+        text.to_owned()
+    };
     let (check, generation) = (request.check.clone(), request.generation);
     let waited = Duration::ZERO;
-    (ProbeResult { check, generation, status, output, waited, took: takes }, takes)
+    (
+        ProbeResult {
+            check,
+            generation,
+            status,
+            output,
+            waited,
+            took: takes,
+        },
+        takes,
+    )
 }
 
 /// The port of a probe's target.
@@ -114,5 +137,9 @@ fn port(spec: &ProbeSpec) -> u16 {
     } else {
         ""
     };
-    place.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(PORTS.start)
+    place
+        .rsplit(':')
+        .next()
+        .and_then(|port| port.parse().ok())
+        .unwrap_or(PORTS.start)
 }

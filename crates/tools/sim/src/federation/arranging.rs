@@ -25,11 +25,22 @@ pub fn review(world: &mut World, process: Process) -> RuleResult {
         return Ok(());
     }
     let earlier = std::mem::replace(&mut server.pool, pool);
-    let is_pool_new = pool.iter().zip(earlier).any(|(is_here, was_here)| *is_here && !was_here);
-    let members = world.datacenters.iter().zip(pool).filter(|(_, is_here)| *is_here);
+    let is_pool_new = pool
+        .iter()
+        .zip(earlier)
+        .any(|(is_here, was_here)| *is_here && !was_here);
+    let members = world
+        .datacenters
+        .iter()
+        .zip(pool)
+        .filter(|(_, is_here)| *is_here);
     let claims = members.filter_map(|(member, _)| member.lead().claim());
-    let newest = claims.map(|claim| (claim.term, NAMES[place_of(&claim.primary)])).max();
-    advance(world, process, &|arranger, site| arranger.step(site, newest, is_pool_new))
+    let newest = claims
+        .map(|claim| (claim.term, NAMES[place_of(&claim.primary)]))
+        .max();
+    advance(world, process, &|arranger, site| {
+        arranger.step(site, newest, is_pool_new)
+    })
 }
 
 fn advance(
@@ -46,8 +57,9 @@ fn advance(
         ArrangeStep::Write(command) => {
             let done = move |world: &mut World, _| {
                 world.datacenters[process.datacenter].servers[process.server].is_arranging = false;
-                world
-                    .resume(process, Duration::from_millis(1), move |world| review(world, process));
+                world.resume(process, Duration::from_millis(1), move |world| {
+                    review(world, process)
+                });
                 Ok(())
             };
             world.store(process, (vec![command], Cause::Server), Box::new(done));
@@ -55,13 +67,17 @@ fn advance(
         }
         ArrangeStep::Survey => {
             let done = move |world: &mut World, peers: Vec<Peer>| {
-                advance(world, process, &|arranger, site| arranger.surveyed(site, &peers))
+                advance(world, process, &|arranger, site| {
+                    arranger.surveyed(site, &peers)
+                })
             };
             survey(world, process, Box::new(done))
         }
         ArrangeStep::CatchUp(peers) => {
             let done = move |world: &mut World, is_complete| {
-                advance(world, process, &|arranger, site| arranger.caught_up(site, is_complete))
+                advance(world, process, &|arranger, site| {
+                    arranger.caught_up(site, is_complete)
+                })
             };
             catch_up(world, process, reads_of(&peers), Box::new(done))
         }
@@ -78,20 +94,41 @@ pub fn survey(world: &mut World, process: Process, then: Then<Vec<Peer>>) -> Rul
     for other in (0..NAMES.len()).filter(|other| *other != process.datacenter) {
         let survey = survey.clone();
         let note = move |world: &mut World, standing| {
-            let peer = Peer { name: NAMES[other].to_owned(), standing };
-            if world.runs(process) { note_answer(world, &survey, peer) } else { Ok(()) }
+            let peer = Peer {
+                name: NAMES[other].to_owned(),
+                standing,
+            };
+            if world.runs(process) {
+                note_answer(world, &survey, peer)
+            } else {
+                Ok(())
+            }
         };
-        if world.network.link(process.datacenter, other).requests.is_unreachable() {
+        if world
+            .network
+            .link(process.datacenter, other)
+            .requests
+            .is_unreachable()
+        {
             note(world, Err(Silence::Unanswered))?;
             continue;
         }
         let give_up = note.clone();
-        world.after(DIAL_LONGEST, move |world| give_up(world, Err(Silence::Unanswered)));
+        world.after(DIAL_LONGEST, move |world| {
+            give_up(world, Err(Silence::Unanswered))
+        });
         let ends = (process.datacenter, other);
-        network::call(world, ends, Call::Standing, move |world, reply| match reply {
-            Ok(Reply::Standing(standing)) => note(world, standing.ok_or(Silence::EarlierVersion)),
-            _ => note(world, Err(Silence::Unanswered)),
-        })?;
+        network::call(
+            world,
+            ends,
+            Call::Standing,
+            move |world, reply| match reply {
+                Ok(Reply::Standing(standing)) => {
+                    note(world, standing.ok_or(Silence::EarlierVersion))
+                }
+                _ => note(world, Err(Silence::Unanswered)),
+            },
+        )?;
     }
     Ok(())
 }
@@ -124,10 +161,13 @@ pub fn catch_up(
         return then(world, true);
     }
     let (peer, scope) = reads.remove(0);
-    let (query, token) =
-        world.ask(process, |site| (promotion::query(site, &scope, &peer), site.token()));
-    let (ends, call) =
-        ((process.datacenter, place_of(&peer)), Call::Copies(query.clone(), token, None));
+    let (query, token) = world.ask(process, |site| {
+        (promotion::query(site, &scope, &peer), site.token())
+    });
+    let (ends, call) = (
+        (process.datacenter, place_of(&peer)),
+        Call::Copies(query.clone(), token, None),
+    );
     network::call(world, ends, call, move |world, reply| {
         let go_on = move |world: &mut World, is_stored: bool| {
             let then = move |world: &mut World, is_rest: bool| then(world, is_stored && is_rest);
@@ -135,12 +175,14 @@ pub fn catch_up(
         };
         let commands = match reply {
             _ if !world.runs(process) => return Ok(()),
-            Ok(Reply::Changes(Some(answer), _)) => {
-                world.ask(process, |site| promotion::catch_up(site, (&peer, &query), &answer).ok())
-            }
+            Ok(Reply::Changes(Some(answer), _)) => world.ask(process, |site| {
+                promotion::catch_up(site, (&peer, &query), &answer).ok()
+            }),
             _ => None,
         };
-        let Some(commands) = commands else { return go_on(world, false) };
+        let Some(commands) = commands else {
+            return go_on(world, false);
+        };
         world.store(process, (commands, Cause::Server), Box::new(go_on));
         Ok(())
     })

@@ -76,9 +76,17 @@ pub struct Sender {
 
 impl Sender {
     pub fn new(link: usize, connection: ConnectionId, number: usize, sent: &SentRequest) -> Sender {
-        let origin =
-            Origin { process: link as u64, sequence: sent.number, answered: sent.answered };
-        Sender { link, connection, number, origin }
+        let origin = Origin {
+            process: link as u64,
+            sequence: sent.number,
+            answered: sent.answered,
+        };
+        Sender {
+            link,
+            connection,
+            number,
+            origin,
+        }
     }
 }
 

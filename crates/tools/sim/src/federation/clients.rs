@@ -54,49 +54,82 @@ pub fn operate(world: &mut World) -> RuleResult {
 }
 
 fn plain_write(world: &mut World) -> RuleResult {
-    let (ends, number) = (LINKS[world.rng.place(LINKS.len())], world.network.next_number());
+    let (ends, number) = (
+        LINKS[world.rng.place(LINKS.len())],
+        world.network.next_number(),
+    );
     network::call(world, ends, Call::PlainWrite, move |world, reply| {
         if reply.is_err() {
             world.stats.count("requests with an unknown outcome", 1);
             return Ok(());
         }
         world.stats.done("write forwarded");
-        hold("no write is lost", world.promises.has_plain_write(number), || format!("{number}"))
+        hold(
+            "no write is lost",
+            world.promises.has_plain_write(number),
+            || format!("{number}"),
+        )
     })
 }
 
 /// Shows a token of any datacenter.
 fn use_token(world: &mut World, process: Process) -> RuleResult {
     let view = &world.datacenters[world.rng.place(NAMES.len())].view;
-    let tokens = Vec::from_iter(view.acl().list(AclKind::Token).filter_map(|row| row.token()));
-    let caller = world.rng.pick(&tokens).map(|token| Caller::Token(token.secret.clone()));
+    let tokens = Vec::from_iter(
+        view.acl()
+            .list(AclKind::Token)
+            .filter_map(|row| row.token()),
+    );
+    let caller = world
+        .rng
+        .pick(&tokens)
+        .map(|token| Caller::Token(token.secret.clone()));
     look_up(world, process, caller.unwrap_or_default(), 0)
 }
 
 pub fn look_up(world: &mut World, process: Process, caller: Caller, round: usize) -> RuleResult {
-    let (is_needed, primary) = world
-        .ask(process, |site| (token_lookup::is_needed(site, &caller), place_of(site.primary())));
+    let (is_needed, primary) = world.ask(process, |site| {
+        (
+            token_lookup::is_needed(site, &caller),
+            place_of(site.primary()),
+        )
+    });
     if !is_needed || round == LOOKUPS_MAX {
         return Ok(());
     }
-    let query = CopyQuery { scope: CopyScope::Access, after: None, detail: CopyDetail::OwnToken };
+    let query = CopyQuery {
+        scope: CopyScope::Access,
+        after: None,
+        detail: CopyDetail::OwnToken,
+    };
     let call = Call::Copies(query, caller.clone(), None);
-    network::call(world, (process.datacenter, primary), call, move |world, reply| {
-        let (Ok(Reply::Changes(Some(answer), _)), true) = (reply, world.runs(process)) else {
-            return Ok(());
-        };
-        match world.ask(process, |site| token_lookup::step(site, &answer)) {
-            Lookup::Done => {}
-            Lookup::Wait | Lookup::AskAgain => world.resume(process, RETRY_PAUSE, move |world| {
-                look_up(world, process, caller, round + 1)
-            }),
-            Lookup::Store(command) => {
-                world.stats.done("token looked up");
-                world.store(process, (vec![command], Cause::Server), Box::new(|_, _| Ok(())));
+    network::call(
+        world,
+        (process.datacenter, primary),
+        call,
+        move |world, reply| {
+            let (Ok(Reply::Changes(Some(answer), _)), true) = (reply, world.runs(process)) else {
+                return Ok(());
+            };
+            match world.ask(process, |site| token_lookup::step(site, &answer)) {
+                Lookup::Done => {}
+                Lookup::Wait | Lookup::AskAgain => {
+                    world.resume(process, RETRY_PAUSE, move |world| {
+                        look_up(world, process, caller, round + 1)
+                    })
+                }
+                Lookup::Store(command) => {
+                    world.stats.done("token looked up");
+                    world.store(
+                        process,
+                        (vec![command], Cause::Server),
+                        Box::new(|_, _| Ok(())),
+                    );
+                }
             }
-        }
-        Ok(())
-    })
+            Ok(())
+        },
+    )
 }
 
 /// A write of a client that knows the rows of this datacenter.
@@ -105,7 +138,11 @@ pub fn choose(world: &mut World, place: usize) -> Write {
     let (service, caller) = (["web", "db"][rng.place(2)], ["a", "b", "c"][rng.place(3)]);
     let intention = |write| Write::Entry(rows::intention(write, (caller, service), serial));
     let delete = |kind: &str| {
-        Write::Entry(EntryWrite::Delete { kind: kind.into(), name: service.into(), cas: None })
+        Write::Entry(EntryWrite::Delete {
+            kind: kind.into(),
+            name: service.into(),
+            cas: None,
+        })
     };
     let key = Key::from(format!("{COPIED}{}", rng.below(5)).as_str());
     match rng.below(40) {
@@ -115,7 +152,11 @@ pub fn choose(world: &mut World, place: usize) -> Write {
         10..12 => Write::Entry(rows::defaults(service, serial)),
         12 => delete(kind::DEFAULTS),
         13..22 => {
-            let set = KvSet { key, value: serial.to_string().into(), flags: 0 };
+            let set = KvSet {
+                key,
+                value: serial.to_string().into(),
+                flags: 0,
+            };
             Write::Command(Command::Kv(KvCommand::Set(set)))
         }
         22..26 => Write::Command(Command::Kv(KvCommand::Delete(key))),
@@ -132,7 +173,10 @@ fn choose_access(world: &mut World, place: usize, kind: AclKind, serial: u64) ->
     let name = format!("name-{}", world.rng.below(4));
     let command = match (world.rng.pick(&all), world.rng.below(3)) {
         (Some(row), 0) => {
-            let row = AclRow { description: serial.to_string(), ..AclRow::clone(row) };
+            let row = AclRow {
+                description: serial.to_string(),
+                ..AclRow::clone(row)
+            };
             AclCommand::Update(row.into())
         }
         (Some(row), _) if world.rng.place(ROWS_OF_KIND_MAX) + 1 < all.len() => {
@@ -151,16 +195,25 @@ pub fn submit(
     began: Duration,
 ) -> RuleResult {
     if must_wait(world, process, &write, began) {
-        world.resume(process, RETRY_PAUSE, move |world| submit(world, process, write, began));
+        world.resume(process, RETRY_PAUSE, move |world| {
+            submit(world, process, write, began)
+        });
         return Ok(());
     }
-    let (way, primary) =
-        world.ask(process, |site| (way_of(site, &mut write), place_of(site.primary())));
+    let (way, primary) = world.ask(process, |site| {
+        (way_of(site, &mut write), place_of(site.primary()))
+    });
     let Some(way) = way else {
         world.stats.count("writes into a copy refused", 1);
         return Ok(());
     };
-    let forwarding = Forwarding { process, write, began, hops: 1, way };
+    let forwarding = Forwarding {
+        process,
+        write,
+        began,
+        hops: 1,
+        way,
+    };
     match way {
         EntryRoute::Here => write_here(world, forwarding),
         _ => forward(world, primary, forwarding)?,
@@ -196,7 +249,12 @@ struct Forwarding {
 fn write_here(world: &mut World, forwarding: Forwarding) {
     let delay = world.commit_time();
     world.resume(forwarding.process, delay, move |world| {
-        let outcome = apply(world, forwarding.process.datacenter, &forwarding.write, None)?;
+        let outcome = apply(
+            world,
+            forwarding.process.datacenter,
+            &forwarding.write,
+            None,
+        )?;
         end(world, forwarding, &outcome);
         Ok(())
     });
@@ -213,7 +271,10 @@ fn write_here_too(world: &mut World, mut forwarding: Forwarding) {
 }
 
 fn forward(world: &mut World, owner: usize, forwarding: Forwarding) -> RuleResult {
-    let (place, call) = (forwarding.process.datacenter, Call::Forward(forwarding.write.clone()));
+    let (place, call) = (
+        forwarding.process.datacenter,
+        Call::Forward(forwarding.write.clone()),
+    );
     network::call(world, (place, owner), call, move |world, reply| {
         match reply {
             _ if forwarding.way == EntryRoute::PrimaryAndHere => write_here_too(world, forwarding),
@@ -236,10 +297,21 @@ fn forward(world: &mut World, owner: usize, forwarding: Forwarding) -> RuleResul
     })
 }
 
-fn end(world: &mut World, Forwarding { process, write, began, .. }: Forwarding, outcome: &Outcome) {
+fn end(
+    world: &mut World,
+    Forwarding {
+        process,
+        write,
+        began,
+        ..
+    }: Forwarding,
+    outcome: &Outcome,
+) {
     match outcome {
         Outcome::Refused(Refusal::NotOwner(_)) if world.now() < began + 4 * RETRY_PAUSE => {
-            world.resume(process, RETRY_PAUSE, move |world| submit(world, process, write, began));
+            world.resume(process, RETRY_PAUSE, move |world| {
+                submit(world, process, write, began)
+            });
         }
         Outcome::Refused(_) => world.stats.count("writes refused", 1),
         _ => world.stats.done("copied row written"),
@@ -268,7 +340,9 @@ fn receive_since(
     let site = world.datacenters[process.datacenter].site(process.server, world.now(), 0);
     if !site.is_primary() {
         let refusal = Outcome::Refused(Refusal::NotOwner(site.primary().to_owned()));
-        let outcome = origin.and_then(|it| earlier_outcome(site.view, &it)).unwrap_or(refusal);
+        let outcome = origin
+            .and_then(|it| earlier_outcome(site.view, &it))
+            .unwrap_or(refusal);
         network::answer(world, &sender, Reply::Written(outcome));
         return Ok(());
     }
@@ -298,7 +372,9 @@ fn must_wait(world: &World, process: Process, write: &Write, began: Duration) ->
     let (now, own) = (world.now(), &world.datacenters[process.datacenter]);
     !matches!(write, Write::Command(Command::Kv(_)))
         && now < began + SERVER_WAIT
-        && own.servers[process.server].arranger.is_moving(own.site(process.server, now, 0))
+        && own.servers[process.server]
+            .arranger
+            .is_moving(own.site(process.server, now, 0))
 }
 
 pub fn apply(
@@ -313,10 +389,17 @@ pub fn apply(
             let entries = world.datacenters[place].view.entries();
             let planned = plan(entries, &Rights::All, NAMES[place], write);
             let Ok(Some(command)) = planned else {
-                return Err(Violation { rule: "an entry is valid", what: format!("{planned:?}") });
+                return Err(Violation {
+                    rule: "an entry is valid",
+                    what: format!("{planned:?}"),
+                });
             };
             let is_primary = world.datacenters[place].lead().is_primary();
-            let absent = if is_primary { absent_deletion(write, &command) } else { None };
+            let absent = if is_primary {
+                absent_deletion(write, &command)
+            } else {
+                None
+            };
             absent.unwrap_or(Command::Entries(command.into()))
         }
     };

@@ -20,7 +20,10 @@ pub const NAMES: [&str; 3] = ["east", "west", "north"];
 
 /// The position of a datacenter that a setting or a claim names.
 pub fn place_of(name: &str) -> usize {
-    NAMES.iter().position(|known| *known == name).unwrap_or_default()
+    NAMES
+        .iter()
+        .position(|known| *known == name)
+        .unwrap_or_default()
 }
 
 /// One start of a server.
@@ -95,8 +98,11 @@ impl Datacenter {
             key_sources: key_source.into_iter().collect(),
         };
         let server = |_| Server::new(settings.clone(), Duration::ZERO, 0);
-        let access =
-            AclSettings { is_enabled: true, denies_by_default: true, ..AclSettings::default() };
+        let access = AclSettings {
+            is_enabled: true,
+            denies_by_default: true,
+            ..AclSettings::default()
+        };
         Datacenter {
             place,
             store: Store::default(),
@@ -111,23 +117,59 @@ impl Datacenter {
     }
 
     pub fn process(&self, server: usize) -> Process {
-        Process { datacenter: self.place, server, starts: self.servers[server].starts }
+        Process {
+            datacenter: self.place,
+            server,
+            starts: self.servers[server].starts,
+        }
     }
 
     pub fn site(&self, server: usize, now: Duration, random: u64) -> Site<'_> {
-        let Server { settings, started_at, .. } = &self.servers[server];
+        let Server {
+            settings,
+            started_at,
+            ..
+        } = &self.servers[server];
         let (view, raft_id, is_leader) = (&self.view, raft_id(server), server == self.leader);
         let (now, wall_ms) = (now - *started_at, wall_ms(now));
-        Site { settings, view, raft_id, is_leader, now, wall_ms, random }
+        Site {
+            settings,
+            view,
+            raft_id,
+            is_leader,
+            now,
+            wall_ms,
+            random,
+        }
     }
 
     /// A server's site, with its arranger and its followers.
     pub fn split(&mut self, server: usize, now: Duration, random: u64) -> (Site<'_>, Machines<'_>) {
-        let Server { settings, arranger, followers, started_at, .. } = &mut self.servers[server];
+        let Server {
+            settings,
+            arranger,
+            followers,
+            started_at,
+            ..
+        } = &mut self.servers[server];
         let (view, raft_id, is_leader) = (&self.view, raft_id(server), server == self.leader);
         let (now, wall_ms) = (now - *started_at, wall_ms(now));
-        let site = Site { settings, view, raft_id, is_leader, now, wall_ms, random };
-        (site, Machines { arranger, followers })
+        let site = Site {
+            settings,
+            view,
+            raft_id,
+            is_leader,
+            now,
+            wall_ms,
+            random,
+        };
+        (
+            site,
+            Machines {
+                arranger,
+                followers,
+            },
+        )
     }
 
     /// The site of its leader, for questions that need no clock.
@@ -142,7 +184,11 @@ impl Datacenter {
         origin: Option<Origin>,
     ) -> AppliedEntry {
         let at = LogIndex(self.store.at().0 + 1);
-        let stamp = Stamp { wall_ms: wall_ms(now), origin, ..Stamp::default() };
+        let stamp = Stamp {
+            wall_ms: wall_ms(now),
+            origin,
+            ..Stamp::default()
+        };
         let applied = self.store.apply(&Entry { at, stamp, command });
         self.view = self.store.view();
         applied
@@ -157,7 +203,9 @@ impl Datacenter {
     }
 
     pub fn restart(&mut self, server: usize, now: Duration) {
-        let Server { settings, starts, .. } = &self.servers[server];
+        let Server {
+            settings, starts, ..
+        } = &self.servers[server];
         self.servers[server] = Server::new(settings.clone(), now, starts + 1);
         self.disturbed_at = now;
     }
@@ -179,10 +227,17 @@ impl Datacenter {
         };
         let (saved, mut restore) = (bytes(&self.view), Restore::default());
         let store = restore.load(&saved).and_then(|()| restore.finish());
-        let store = store.map_err(|why| Violation { rule: RULE, what: why.to_string() })?;
+        let store = store.map_err(|why| Violation {
+            rule: RULE,
+            what: why.to_string(),
+        })?;
         let [before, after] = [&self.view, &store.view()].map(|it| format!("{:?}", it.copies()));
-        hold(RULE, before == after, || format!("{before} has become {after}"))?;
-        hold(RULE, saved == bytes(&store.view()), || "its next snapshot differs".to_owned())?;
+        hold(RULE, before == after, || {
+            format!("{before} has become {after}")
+        })?;
+        hold(RULE, saved == bytes(&store.view()), || {
+            "its next snapshot differs".to_owned()
+        })?;
         self.restart_with(store, now);
         Ok(())
     }

@@ -44,12 +44,25 @@ pub fn review(world: &mut World, process: Process) -> RuleResult {
     for (scope, source) in sources {
         machines.followers.entry(scope.clone()).or_insert_with(|| {
             let follower = Follower::new(scope.clone(), &source, site.now);
-            woken.push(StepId { process, scope, step: 0 });
-            RunningFollower { follower, current_as_of: Duration::ZERO, step: 0, wait: Wait::Busy }
+            woken.push(StepId {
+                process,
+                scope,
+                step: 0,
+            });
+            RunningFollower {
+                follower,
+                current_as_of: Duration::ZERO,
+                step: 0,
+                wait: Wait::Busy,
+            }
         });
     }
-    ended.into_iter().try_for_each(|number| network::cancel(world, number))?;
-    woken.into_iter().try_for_each(|id| advance(world, id, FollowInput::Woken, None))
+    ended
+        .into_iter()
+        .try_for_each(|number| network::cancel(world, number))?;
+    woken
+        .into_iter()
+        .try_for_each(|id| advance(world, id, FollowInput::Woken, None))
 }
 
 /// `read_at` is the time of the source's state in an answer.
@@ -63,9 +76,14 @@ fn advance(
         return Ok(());
     }
     let (now, random, number) = (world.now(), world.rng.any(), world.network.next_number());
-    let Process { datacenter, server, .. } = id.process;
+    let Process {
+        datacenter, server, ..
+    } = id.process;
     let (site, machines) = world.datacenters[datacenter].split(server, now, random);
-    let Some(running) = machines.followers.get_mut(&id.scope).filter(|it| it.step == id.step)
+    let Some(running) = machines
+        .followers
+        .get_mut(&id.scope)
+        .filter(|it| it.step == id.step)
     else {
         return Ok(());
     };
@@ -109,10 +127,14 @@ fn advance(
         let (input, read_at) = match reply {
             Ok(Reply::Changes(changes, read_at)) => (FollowInput::Changes(changes), Some(read_at)),
             Ok(Reply::Standing(Some(standing))) => (FollowInput::Standing(standing), None),
-            Ok(Reply::Denied(why)) => {
-                (FollowInput::Failed(CopyError::Denied(why.to_string())), None)
-            }
-            _ => (FollowInput::Failed(CopyError::Request("no answer".to_owned())), None),
+            Ok(Reply::Denied(why)) => (
+                FollowInput::Failed(CopyError::Denied(why.to_string())),
+                None,
+            ),
+            _ => (
+                FollowInput::Failed(CopyError::Request("no answer".to_owned())),
+                None,
+            ),
         };
         advance(world, id, input, read_at)
     })
@@ -127,17 +149,25 @@ fn revoke(
     deletions: Vec<Command>,
 ) -> RuleResult {
     let count = deletions.len();
-    world.stats.count("deletions of login tokens sent", count as u64);
+    world
+        .stats
+        .count("deletions of login tokens sent", count as u64);
     for (number, deletion) in deletions.into_iter().enumerate() {
         let id = id.clone();
-        network::call(world, ends, Call::Forward(Write::Command(deletion)), move |world, _| {
-            if number + 1 < count {
-                return Ok(());
-            }
-            advance(world, id, FollowInput::RevocationsSent, None)
-        })?;
+        network::call(
+            world,
+            ends,
+            Call::Forward(Write::Command(deletion)),
+            move |world, _| {
+                if number + 1 < count {
+                    return Ok(());
+                }
+                advance(world, id, FollowInput::RevocationsSent, None)
+            },
+        )?;
     }
-    world
-        .after(REVOCATION_WAIT_MAX, |world| advance(world, id, FollowInput::RevocationsSent, None));
+    world.after(REVOCATION_WAIT_MAX, |world| {
+        advance(world, id, FollowInput::RevocationsSent, None)
+    });
     Ok(())
 }

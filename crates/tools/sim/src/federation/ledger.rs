@@ -80,7 +80,10 @@ impl Ledger {
     }
 
     pub fn serial(&self, place: usize, cell: &Cell) -> Option<u64> {
-        self.held[place].get(cell).filter(|held| held.is_present).map(|held| held.serial)
+        self.held[place]
+            .get(cell)
+            .filter(|held| held.is_present)
+            .map(|held| held.serial)
     }
 
     /// The writes that a datacenter holds.
@@ -101,7 +104,9 @@ impl Ledger {
             is_cached: false,
         };
         let cells = rows.flat_map(|it| cells(&it.row));
-        self.held[place] = cells.map(|(cell, serial)| (cell, holding(serial))).collect();
+        self.held[place] = cells
+            .map(|(cell, serial)| (cell, holding(serial)))
+            .collect();
         self.settled_denies[place].clear();
     }
 
@@ -131,26 +136,48 @@ impl Ledger {
         if let Command::Copies(command) = entry.command
             && let CopyCommand::Adopt { delete, .. } = &**command
         {
-            self.revoked.extend(delete.iter().filter(|id| matches!(id, RowId::Acl(..))).cloned());
+            self.revoked.extend(
+                delete
+                    .iter()
+                    .filter(|id| matches!(id, RowId::Acl(..)))
+                    .cloned(),
+            );
         }
         for id in touched_rows([before, after], entry) {
             let content = |view: &View| view.copied_row(&id).map(|it| cells(&it.row));
             let [old, new] = [before, after].map(|view| content(view).unwrap_or_default());
-            let is_named = [before, after].iter().any(|it| it.copies().conflict(&id).is_some());
-            let mut scopes = before.copies().streams().keys().filter(|scope| scope.has(&id));
+            let is_named = [before, after]
+                .iter()
+                .any(|it| it.copies().conflict(&id).is_some());
+            let mut scopes = before
+                .copies()
+                .streams()
+                .keys()
+                .filter(|scope| scope.has(&id));
             let is_copied = scopes.any(|scope| before.copies().guarded(scope).is_some());
             let is_local = entry.cause == Cause::Client && is_copied && !is_named && old != new;
-            hold("a write goes to the owner", !is_local, || format!("{id} in {}", NAMES[place]))?;
+            hold("a write goes to the owner", !is_local, || {
+                format!("{id} in {}", NAMES[place])
+            })?;
             for cell in SortedSet::from_iter(old.keys().chain(new.keys())) {
                 let serial = new.get(cell).copied();
                 if old.get(cell).copied() != serial {
                     let is_cached = cell.is_token() && lacks_tokens(after);
-                    let change =
-                        Change { place, cell, serial, cause: entry.cause, is_named, is_cached };
+                    let change = Change {
+                        place,
+                        cell,
+                        serial,
+                        cause: entry.cause,
+                        is_named,
+                        is_cached,
+                    };
                     self.change(now, &change)?;
                 }
             }
-            let other = after.copies().conflict(&id).map(|conflict| conflict.other.as_ref());
+            let other = after
+                .copies()
+                .conflict(&id)
+                .map(|conflict| conflict.other.as_ref());
             if let Some(other) = other {
                 let others = other.map(|it| cells(&it.row)).unwrap_or_default();
                 // A conflict reports that these writes are in effect instead of the others.
@@ -164,15 +191,24 @@ impl Ledger {
 
     fn replace(&mut self, old: u64, new: Option<u64>, kept_in: Option<usize>) {
         match new {
-            Some(serial) => {
-                self.successors.entry(old).or_default().insert(Successor { serial, kept_in })
-            }
+            Some(serial) => self
+                .successors
+                .entry(old)
+                .or_default()
+                .insert(Successor { serial, kept_in }),
             None => self.deleted.insert(old),
         };
     }
 
     fn change(&mut self, now: Duration, change: &Change<'_>) -> RuleResult {
-        let Change { place, cell, serial, cause, is_cached, .. } = *change;
+        let Change {
+            place,
+            cell,
+            serial,
+            cause,
+            is_cached,
+            ..
+        } = *change;
         let last = self.held[place].get(cell).copied();
         if let Some(last) = last {
             if cause == Cause::Server {
@@ -182,7 +218,8 @@ impl Ledger {
                 self.note_overrides(last, change);
             }
             self.replace(last.serial, serial, None);
-            self.ended_by_client.extend((cause == Cause::Client).then_some(last.serial));
+            self.ended_by_client
+                .extend((cause == Cause::Client).then_some(last.serial));
         }
         self.note_settled_deny(last, change);
         // A datacenter that has lost the end of its log applies a repeated creation again.
@@ -215,7 +252,10 @@ impl Ledger {
         if !was_denied {
             return;
         }
-        let kept = Successor { serial: last.serial, kept_in: Some(change.place) };
+        let kept = Successor {
+            serial: last.serial,
+            kept_in: Some(change.place),
+        };
         for (skipped, successors) in &self.successors {
             if denies(*skipped) && successors.contains(&kept) {
                 self.overrides.entry(*skipped).or_default().insert(new);
@@ -239,7 +279,14 @@ impl Ledger {
     }
 
     fn check(&self, last: Holding, change: &Change<'_>) -> RuleResult {
-        let Change { place, cell, serial, is_named, is_cached, .. } = *change;
+        let Change {
+            place,
+            cell,
+            serial,
+            is_named,
+            is_cached,
+            ..
+        } = *change;
         let what = || format!("{cell} in {}: {last:?} has become {serial:?}", NAMES[place]);
         let counts_here = |next: &Successor| next.kept_in.is_none_or(|other| other == place);
         if last.is_present {
@@ -259,10 +306,15 @@ impl Ledger {
         }
         // A datacenter does not know which tokens were revoked while it had no token replication.
         let is_cached = is_cached || last.is_cached;
-        let Some(new) = serial.filter(|_| cell.gives_access() && !is_cached) else { return Ok(()) };
+        let Some(new) = serial.filter(|_| cell.gives_access() && !is_cached) else {
+            return Ok(());
+        };
         let is_old = cell.is_token()
             || !denies(new) && self.leads_over(new, &counts_here, &|it| it == last.serial);
-        let is_chosen = self.revived.iter().any(|it| self.leads(*it, &|later| later == new));
+        let is_chosen = self
+            .revived
+            .iter()
+            .any(|it| self.leads(*it, &|later| later == new));
         // A row that only a settlement or a merge has dropped may return from another datacenter.
         let is_merged = last.cause == Cause::Server
             && cell.caller.is_some()
@@ -275,13 +327,19 @@ impl Ledger {
             Cause::Settlement => is_named || is_current && !self.ended_by_client.contains(&new),
             _ => is_named && is_merged,
         };
-        hold("what was revoked does not return", !is_old || is_chosen || is_dropped, what)
+        hold(
+            "what was revoked does not return",
+            !is_old || is_chosen || is_dropped,
+            what,
+        )
     }
 
     /// True if a client has put the new write in the place of the old one, directly or not.
     pub fn has_replaced(&self, old: u64, new: u64) -> bool {
         let leads_to_new = |from: u64| {
-            self.leads_over(from, &|next| next.kept_in.is_none(), &|serial| serial == new)
+            self.leads_over(from, &|next| next.kept_in.is_none(), &|serial| {
+                serial == new
+            })
         };
         let mut overrides = self.overrides.get(&old).into_iter().flatten().copied();
         new > old && (leads_to_new(old) || overrides.any(leads_to_new))
@@ -312,7 +370,9 @@ impl Ledger {
                 return true;
             }
             let later = self.successors.get(&serial).into_iter().flatten();
-            let later = later.filter(|later| counts(later)).map(|later| later.serial);
+            let later = later
+                .filter(|later| counts(later))
+                .map(|later| later.serial);
             next.extend(later.filter(|later| seen.insert(*later)));
         }
         false
@@ -331,7 +391,10 @@ struct Change<'a> {
 }
 
 fn lacks_tokens(view: &View) -> bool {
-    view.copies().streams().values().any(|stream| stream.settings.lacks_tokens)
+    view.copies()
+        .streams()
+        .values()
+        .any(|stream| stream.settings.lacks_tokens)
 }
 
 fn touched_rows(views: [&View; 2], entry: Applied<'_>) -> BTreeSet<RowId> {

@@ -27,7 +27,10 @@ pub enum Packet {
 impl Packet {
     /// The index of its direction in a link: 0 towards the servers.
     fn direction(&self) -> usize {
-        usize::from(matches!(self, Packet::Accept | Packet::Answer(..) | Packet::Status(_)))
+        usize::from(matches!(
+            self,
+            Packet::Accept | Packet::Answer(..) | Packet::Status(_)
+        ))
     }
 }
 
@@ -56,12 +59,24 @@ impl Link {
         let servers = [1, 2, 3].map(|host| SocketAddr::from(([10, 0, 0, host], 8300)));
         requests.set_servers(Duration::ZERO, servers.into(), &BTreeSet::new());
         let (open, wakes_at, paths, arrivals) = Default::default();
-        Link { from, to, requests, open, wakes_at, paths, arrivals }
+        Link {
+            from,
+            to,
+            requests,
+            open,
+            wakes_at,
+            paths,
+            arrivals,
+        }
     }
 
     /// The end of its last fault.
     pub fn good_since(&self) -> Duration {
-        self.paths.iter().map(|path| path.cut_until.max(path.slow_until)).max().unwrap_or_default()
+        self.paths
+            .iter()
+            .map(|path| path.cut_until.max(path.slow_until))
+            .max()
+            .unwrap_or_default()
     }
 
     pub fn is_cut(&self, now: Duration) -> bool {
@@ -76,10 +91,23 @@ impl Link {
         (connection, packet): (ConnectionId, &Packet),
         rng: &mut Rng,
     ) -> Duration {
-        let Path { cut_until, slow_until } = self.paths[packet.direction()];
-        let delay_ms_max = if now < cut_until.max(slow_until) { 4_000 } else { 45 };
-        let delay = rng.between(Duration::from_millis(35), Duration::from_millis(delay_ms_max));
-        let last = self.arrivals.entry((connection, packet.direction())).or_default();
+        let Path {
+            cut_until,
+            slow_until,
+        } = self.paths[packet.direction()];
+        let delay_ms_max = if now < cut_until.max(slow_until) {
+            4_000
+        } else {
+            45
+        };
+        let delay = rng.between(
+            Duration::from_millis(35),
+            Duration::from_millis(delay_ms_max),
+        );
+        let last = self
+            .arrivals
+            .entry((connection, packet.direction()))
+            .or_default();
         *last = (now.max(cut_until) + delay).max(*last);
         *last
     }

@@ -62,7 +62,10 @@ fn create_method(world: &mut World, place: usize) -> RuleResult {
         token_name_format: String::new(),
         config: "{}".into(),
     };
-    let row = AclRow { name: METHOD.to_owned(), ..AclRow::new(METHOD, Details::Method(details)) };
+    let row = AclRow {
+        name: METHOD.to_owned(),
+        ..AclRow::new(METHOD, Details::Method(details))
+    };
     write(world, place, AclCommand::Create(row.into()))?;
     Ok(())
 }
@@ -82,12 +85,18 @@ fn log_in(world: &mut World, place: usize) -> RuleResult {
 
 fn delete_method(world: &mut World, place: usize) -> RuleResult {
     let rows_before = present_rows(world, place);
-    write(world, place, AclCommand::Delete(AclKind::Method, METHOD.to_owned()))?;
+    write(
+        world,
+        place,
+        AclCommand::Delete(AclKind::Method, METHOD.to_owned()),
+    )?;
     let rows_after = present_rows(world, place);
     if let Some(handover) = &mut world.promises.handover
         && handover.from == place
     {
-        handover.ended_tokens.extend(rows_before.difference(&rows_after).cloned());
+        handover
+            .ended_tokens
+            .extend(rows_before.difference(&rows_after).cloned());
     }
     let now = world.now();
     for token in world.promises.logins.note_deletion(place, now) {
@@ -97,7 +106,11 @@ fn delete_method(world: &mut World, place: usize) -> RuleResult {
 }
 
 fn present_rows(world: &World, place: usize) -> BTreeSet<RowId> {
-    world.ledger.present(place).map(|(cell, _)| cell.row.clone()).collect_set()
+    world
+        .ledger
+        .present(place)
+        .map(|(cell, _)| cell.row.clone())
+        .collect_set()
 }
 
 fn check_ended_logins(world: &mut World) -> RuleResult {
@@ -115,8 +128,9 @@ fn check_ended_logins(world: &mut World) -> RuleResult {
 /// True if a datacenter has had the time to learn of the deletion from the issuer: as the issuer's
 /// primary, or as a copy that has followed the issuer since before the deletion.
 fn must_have_heard(world: &World, place: usize, login: &EndedLogin) -> bool {
-    let disturbed_at =
-        world.datacenters[place].disturbed_at.max(world.datacenters[login.issuer].disturbed_at);
+    let disturbed_at = world.datacenters[place]
+        .disturbed_at
+        .max(world.datacenters[login.issuer].disturbed_at);
     let connected_since = if follows(world, login.issuer, place) {
         rules::connected_since(world, login.issuer, place, &CopyScope::Access)
     } else if follows(world, place, login.issuer) && disturbed_at < login.at {
@@ -129,12 +143,18 @@ fn must_have_heard(world: &World, place: usize, login: &EndedLogin) -> bool {
 
 /// True if a datacenter copies its tokens from another one, which is the primary.
 fn follows(world: &World, copy: usize, source: usize) -> bool {
-    let stream = world.datacenters[copy].view.copies().streams().get(&CopyScope::Access);
+    let stream = world.datacenters[copy]
+        .view
+        .copies()
+        .streams()
+        .get(&CopyScope::Access);
     stream.is_some_and(|stream| place_of(&stream.settings.source) == source)
         && world.datacenters[source].lead().is_primary()
 }
 
 fn check_absence(world: &World, place: usize, token: &RowId) -> RuleResult {
     let is_absent = world.datacenters[place].view.copied_row(token).is_none();
-    hold(RULE, is_absent, || format!("{token} works in {}", NAMES[place]))
+    hold(RULE, is_absent, || {
+        format!("{token} works in {}", NAMES[place])
+    })
 }

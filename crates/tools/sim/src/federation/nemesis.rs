@@ -21,7 +21,10 @@ const FAULT_TIME_MAX: Duration = Duration::from_secs(20);
 const CALM_TIME: Duration = Duration::from_secs(30);
 
 pub fn set_up(world: &mut World) -> RuleResult {
-    let absent = FAULTS.iter().map(|(fault, _)| *fault).filter(|_| world.rng.chance(400));
+    let absent = FAULTS
+        .iter()
+        .map(|(fault, _)| *fault)
+        .filter(|_| world.rng.chance(400));
     world.nemesis.absent = absent.collect();
     // No world has both faults, because a copy misses a rollback that lies too many elections back.
     let has_rollbacks = !world.nemesis.absent.contains(&Fault::Rollback);
@@ -36,17 +39,29 @@ pub fn strike(world: &mut World) -> RuleResult {
     if world.now() > world.scale.duration {
         return Ok(());
     }
-    let pause = if world.rng.chance(80) { CALM_TIME } else { world.rng.around(FAULT_INTERVAL) };
+    let pause = if world.rng.chance(80) {
+        CALM_TIME
+    } else {
+        world.rng.around(FAULT_INTERVAL)
+    };
     world.after(pause, strike);
     for (earlier, own) in world.nemesis.earlier.iter_mut().zip(&world.datacenters) {
         earlier.insert(0, own.store.clone());
         earlier.truncate(4);
     }
-    let faults = Vec::from_iter(FAULTS.iter().filter(|(it, _)| !world.nemesis.absent.contains(it)));
-    let Some(&&(fault, name)) = world.rng.pick(&faults) else { return Ok(()) };
+    let faults = Vec::from_iter(
+        FAULTS
+            .iter()
+            .filter(|(it, _)| !world.nemesis.absent.contains(it)),
+    );
+    let Some(&&(fault, name)) = world.rng.pick(&faults) else {
+        return Ok(());
+    };
     let place = world.rng.place(NAMES.len());
     world.note(place, format_args!("FAULT {name}"));
-    world.stats.count_fault(name, world.network.has_write_under_way());
+    world
+        .stats
+        .count_fault(name, world.network.has_write_under_way());
     cause(world, fault, place)?;
     world.look(place);
     Ok(())
@@ -54,12 +69,19 @@ pub fn strike(world: &mut World) -> RuleResult {
 
 fn cause(world: &mut World, fault: Fault, place: usize) -> RuleResult {
     let (now, process) = (world.now(), world.any_server(place));
-    let until = now + world.rng.between(Duration::from_millis(200), FAULT_TIME_MAX);
+    let until = now
+        + world
+            .rng
+            .between(Duration::from_millis(200), FAULT_TIME_MAX);
     let (link, direction) = (world.rng.place(LINKS.len()), world.rng.place(2));
-    let (other, paths) =
-        ((place + 1 + direction) % NAMES.len(), &mut world.network.links[link].paths);
+    let (other, paths) = (
+        (place + 1 + direction) % NAMES.len(),
+        &mut world.network.links[link].paths,
+    );
     match fault {
-        Fault::LinkLost => paths.iter_mut().for_each(|it| it.cut_until = until.max(it.cut_until)),
+        Fault::LinkLost => paths
+            .iter_mut()
+            .for_each(|it| it.cut_until = until.max(it.cut_until)),
         Fault::OneWayLink => paths[direction].cut_until = until.max(paths[direction].cut_until),
         Fault::SlowLink => paths[direction].slow_until = until.max(paths[direction].slow_until),
         Fault::ConnectionReset => network::reset(world, link)?,
@@ -102,16 +124,32 @@ fn cause(world: &mut World, fault: Fault, place: usize) -> RuleResult {
 }
 
 fn isolate(world: &mut World, place: usize, until: Duration) {
-    let links = world.network.links.iter_mut().filter(|link| [link.from, link.to].contains(&place));
-    links.flat_map(|link| &mut link.paths).for_each(|it| it.cut_until = until.max(it.cut_until));
+    let links = world
+        .network
+        .links
+        .iter_mut()
+        .filter(|link| [link.from, link.to].contains(&place));
+    links
+        .flat_map(|link| &mut link.paths)
+        .for_each(|it| it.cut_until = until.max(it.cut_until));
 }
 
 /// The successor may be cut off from the primary first, so that it lags behind the third.
 fn promote_after_loss(world: &mut World, place: usize, until: Duration) {
     let primary = place_of(world.datacenters[place].lead().primary());
-    let (lag, until) = (world.rng.around(Duration::from_secs(1)), until + FAULT_TIME_MAX / 2);
-    for link in world.network.links.iter_mut().filter(|it| (it.from, it.to) == (place, primary)) {
-        link.paths.iter_mut().for_each(|path| path.cut_until = until.max(path.cut_until));
+    let (lag, until) = (
+        world.rng.around(Duration::from_secs(1)),
+        until + FAULT_TIME_MAX / 2,
+    );
+    for link in world
+        .network
+        .links
+        .iter_mut()
+        .filter(|it| (it.from, it.to) == (place, primary))
+    {
+        link.paths
+            .iter_mut()
+            .for_each(|path| path.cut_until = until.max(path.cut_until));
     }
     world.after(lag, move |world| {
         isolate(world, primary, until);
@@ -126,8 +164,10 @@ fn promote_after_loss(world: &mut World, place: usize, until: Duration) {
 /// The documented steps, in any order. An operator may forget a datacenter, or its token.
 fn configure_all(world: &mut World, primary: usize) {
     for place in 0..NAMES.len() {
-        let (delay, is_complete) =
-            (world.rng.around(Duration::from_secs(2)), world.rng.chance(900));
+        let (delay, is_complete) = (
+            world.rng.around(Duration::from_secs(2)),
+            world.rng.chance(900),
+        );
         if world.rng.chance(900) {
             world.after(delay, move |world| {
                 operator::name_primary(world, place, primary, is_complete);
@@ -152,13 +192,19 @@ fn delete_replication_token(world: &mut World, place: usize, repair_time: Durati
     let site = world.datacenters[place].lead();
     let primary = place_of(site.primary());
     let owner = world.datacenters[primary].lead();
-    let row = owner.view.acl().token(&site.token().expose().into()).filter(|_| owner.is_primary());
+    let row = owner
+        .view
+        .acl()
+        .token(&site.token().expose().into())
+        .filter(|_| owner.is_primary());
     let Some(id) = row.filter(|_| primary != place).map(|row| row.id.clone()) else {
         return Ok(());
     };
     let deletion = Write::Command(Command::Acl(AclCommand::Delete(AclKind::Token, id.clone())));
     clients::apply(world, primary, &deletion, None)?;
     world.promises.revoked_tokens[place] = Some((primary, id, world.now()));
-    world.after(repair_time, move |world| operator::create_replication_tokens(world, primary));
+    world.after(repair_time, move |world| {
+        operator::create_replication_tokens(world, primary)
+    });
     Ok(())
 }

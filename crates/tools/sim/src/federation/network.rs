@@ -45,7 +45,12 @@ struct OpenCall {
 impl Network {
     pub fn new(rng: &mut Rng) -> Network {
         let links = LINKS.map(|(from, to)| Link::new(from, to, rng)).into();
-        Network { links, open: SortedMap::new(), next_number: 0, unsent: BTreeSet::new() }
+        Network {
+            links,
+            open: SortedMap::new(),
+            next_number: 0,
+            unsent: BTreeSet::new(),
+        }
     }
 
     pub fn link(&self, from: usize, to: usize) -> &Link {
@@ -87,8 +92,19 @@ pub fn call(
     network.next_number += 1;
     let caller = RequestId(number as u64);
     let body = Bytes::copy_from_slice(&caller.0.to_be_bytes());
-    let ticket = network.links[link].requests.begin(began, call.kind(), body, caller);
-    network.open.insert(number, OpenCall { call, link, began, ticket, then: Box::new(then) });
+    let ticket = network.links[link]
+        .requests
+        .begin(began, call.kind(), body, caller);
+    network.open.insert(
+        number,
+        OpenCall {
+            call,
+            link,
+            began,
+            ticket,
+            then: Box::new(then),
+        },
+    );
     carry_out(world, link)
 }
 
@@ -103,20 +119,34 @@ pub fn cancel(world: &mut World, number: usize) -> RuleResult {
 
 pub fn reset(world: &mut World, link: usize) -> RuleResult {
     let now = world.now();
-    let Link { paths, open, requests, .. } = &mut world.network.links[link];
+    let Link {
+        paths,
+        open,
+        requests,
+        ..
+    } = &mut world.network.links[link];
     paths[0].slow_until = now.max(paths[0].slow_until);
-    std::mem::take(open).into_iter().for_each(|connection| requests.closed(now, connection));
+    std::mem::take(open)
+        .into_iter()
+        .for_each(|connection| requests.closed(now, connection));
     carry_out(world, link)
 }
 
 pub fn answer(world: &mut World, sender: &Sender, reply: Reply) {
-    send(world, sender.link, sender.connection, Packet::Answer(sender.origin.sequence, reply));
+    send(
+        world,
+        sender.link,
+        sender.connection,
+        Packet::Answer(sender.origin.sequence, reply),
+    );
 }
 
 fn send(world: &mut World, link: usize, connection: ConnectionId, packet: Packet) {
     let now = world.now();
     let at = world.network.links[link].arrival(now, (connection, &packet), &mut world.rng);
-    world.after(at - now, move |world| arrive(world, link, connection, packet));
+    world.after(at - now, move |world| {
+        arrive(world, link, connection, packet)
+    });
 }
 
 fn carry_out(world: &mut World, link: usize) -> RuleResult {
@@ -143,7 +173,9 @@ fn carry_out(world: &mut World, link: usize) -> RuleResult {
         }
     }
     let now = world.now();
-    let Link { requests, wakes_at, .. } = &mut world.network.links[link];
+    let Link {
+        requests, wakes_at, ..
+    } = &mut world.network.links[link];
     if let Some(next) = requests.next_deadline().map(|next| next.max(now))
         && wakes_at.is_none_or(|at| next < at)
     {
@@ -163,7 +195,9 @@ fn number_of(caller: RequestId) -> usize {
 
 fn tick(world: &mut World, link: usize) -> RuleResult {
     let now = world.now();
-    let Link { requests, wakes_at, .. } = &mut world.network.links[link];
+    let Link {
+        requests, wakes_at, ..
+    } = &mut world.network.links[link];
     if wakes_at.take_if(|at| *at == now).is_none() {
         return Ok(());
     }
@@ -173,13 +207,20 @@ fn tick(world: &mut World, link: usize) -> RuleResult {
 
 fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Packet) -> RuleResult {
     let now = world.now();
-    let Link { requests, open, to, .. } = &mut world.network.links[link];
+    let Link {
+        requests, open, to, ..
+    } = &mut world.network.links[link];
     match packet {
         Packet::Dial => send(world, link, connection, Packet::Accept),
         Packet::AskStatus(number) => send(world, link, connection, Packet::Status(number)),
         Packet::Request(request, call) => {
             let (to, number) = (*to, number_in(&request.body));
-            (world.actors.serve)(world, to, Sender::new(link, connection, number, &request), call)?;
+            (world.actors.serve)(
+                world,
+                to,
+                Sender::new(link, connection, number, &request),
+                call,
+            )?;
         }
         _ if !open.contains(&connection) => {}
         Packet::Accept => requests.connected(now, connection),
@@ -194,11 +235,18 @@ fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Pack
                 true => requests.declined(connection, number),
                 false => requests.answered(connection, number),
             };
-            if let Some(AnsweredRequest { callers, is_uncertain }) = answered
+            if let Some(AnsweredRequest {
+                callers,
+                is_uncertain,
+            }) = answered
                 && let Some(caller) = callers.first()
             {
                 let is_unknown = is_refusal && is_uncertain;
-                let result = if is_unknown { Err(Failure::Lost) } else { Ok(reply) };
+                let result = if is_unknown {
+                    Err(Failure::Lost)
+                } else {
+                    Ok(reply)
+                };
                 end(world, number_of(*caller), result)?;
             }
         }
@@ -207,24 +255,45 @@ fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Pack
 }
 
 fn end(world: &mut World, number: usize, result: Result<Reply, Failure>) -> RuleResult {
-    let Some(OpenCall { call, link, began, then, .. }) = world.network.open.remove(&number) else {
+    let Some(OpenCall {
+        call,
+        link,
+        began,
+        then,
+        ..
+    }) = world.network.open.remove(&number)
+    else {
         return Ok(());
     };
     let (took, good_since) = (world.now() - began, world.network.links[link].good_since());
     let is_healthy = began > good_since + RECOVERY_TIME;
     // A refusal waits for the answer of a second server that has got the write meanwhile.
-    let round_trips = if result.as_ref().is_ok_and(Reply::names_owner) { 2 } else { 1 };
-    let limit = if is_healthy { round_trips * Duration::from_millis(100) } else { 2 * SERVER_WAIT };
+    let round_trips = if result.as_ref().is_ok_and(Reply::names_owner) {
+        2
+    } else {
+        1
+    };
+    let limit = if is_healthy {
+        round_trips * Duration::from_millis(100)
+    } else {
+        2 * SERVER_WAIT
+    };
     let failure = result.as_ref().err();
     let is_in_time = call.may_wait() || took <= limit;
     // A datacenter holds a write back while it takes over.
     let asked = &world.datacenters[world.network.links[link].to];
-    let is_taking_over = asked.view.copies().ownership().is_some_and(|it| it.is_taking_over);
+    let is_taking_over = asked
+        .view
+        .copies()
+        .ownership()
+        .is_some_and(|it| it.is_taking_over);
     let has_moved = is_taking_over || asked.disturbed_at > began;
     let may_fail = !is_healthy || matches!(*call, Call::Forward(_)) && has_moved;
-    hold("only a broken link is slow", is_in_time && (failure.is_none() || may_fail), || {
-        format!("{failure:?} after {took:?} on link {link}, which is good since {good_since:?}")
-    })?;
+    hold(
+        "only a broken link is slow",
+        is_in_time && (failure.is_none() || may_fail),
+        || format!("{failure:?} after {took:?} on link {link}, which is good since {good_since:?}"),
+    )?;
     if call.is_write() && failure == Some(&Failure::Unreachable) {
         world.network.unsent.insert(number);
     }

@@ -33,7 +33,10 @@ const REPAIRS_MAX: usize = 24;
 pub fn start_empty(world: &mut World, place: usize) -> RuleResult {
     replace_store(world, place, Store::default())?;
     let cluster = Uuid::from_u64_pair(world.rng.any(), world.rng.any());
-    let mut commands = vec![SystemCommand::ClusterId(cluster), SystemCommand::Level(LEVEL_MAX)];
+    let mut commands = vec![
+        SystemCommand::ClusterId(cluster),
+        SystemCommand::Level(LEVEL_MAX),
+    ];
     commands.extend((0..world.datacenters[place].servers.len()).map(|server| {
         SystemCommand::PutServer(Box::new(ServerRow {
             raft_id: raft_id(server),
@@ -45,8 +48,15 @@ pub fn start_empty(world: &mut World, place: usize) -> RuleResult {
             boot_count: 1,
         }))
     }));
-    let initial_management = world.datacenters[place].lead().settings.initial_management.clone();
-    let settings = AclSettings { initial_management, ..AclSettings::default() };
+    let initial_management = world.datacenters[place]
+        .lead()
+        .settings
+        .initial_management
+        .clone();
+    let settings = AclSettings {
+        initial_management,
+        ..AclSettings::default()
+    };
     let accessor = rows::id(6, world.ledger.next_serial());
     let built_in = AclCommand::missing(&AclTables::default(), &settings, &accessor);
     let built_in = built_in.into_iter().map(Command::Acl);
@@ -62,7 +72,9 @@ pub fn start_empty(world: &mut World, place: usize) -> RuleResult {
 
 /// The cluster continues from a server that lacks the last entries.
 pub fn recover(world: &mut World, place: usize) -> RuleResult {
-    let Some(mut store) = earlier_store(world, place) else { return Ok(()) };
+    let Some(mut store) = earlier_store(world, place) else {
+        return Ok(());
+    };
     store.recover(Uuid::from_u64_pair(world.rng.any(), world.rng.any()));
     world.nemesis.earlier[place].clear();
     start_from(world, place, store)
@@ -70,7 +82,9 @@ pub fn recover(world: &mut World, place: usize) -> RuleResult {
 
 /// All servers start from older copies of their disks, and do not know that.
 pub fn roll_back(world: &mut World, place: usize) -> RuleResult {
-    let Some(store) = earlier_store(world, place) else { return Ok(()) };
+    let Some(store) = earlier_store(world, place) else {
+        return Ok(());
+    };
     start_from(world, place, store)
 }
 
@@ -78,7 +92,9 @@ pub fn roll_back(world: &mut World, place: usize) -> RuleResult {
 fn earlier_store(world: &mut World, place: usize) -> Option<Store> {
     let cluster = world.datacenters[place].view.system().cluster_id;
     let earlier = world.rng.pick(&world.nemesis.earlier[place]);
-    earlier.filter(|store| store.view().system().cluster_id == cluster).cloned()
+    earlier
+        .filter(|store| store.view().system().cluster_id == cluster)
+        .cloned()
 }
 
 fn start_from(world: &mut World, place: usize, earlier: Store) -> RuleResult {
@@ -101,29 +117,53 @@ fn replace_store(world: &mut World, place: usize, store: Store) -> RuleResult {
 /// All servers of a datacenter have restarted, so the others lose their connections.
 pub fn reconnect(world: &mut World, place: usize) -> RuleResult {
     world.datacenters[place].parked.clear();
-    let links = network::LINKS.iter().enumerate().filter(|(_, (_, to))| *to == place);
-    links.into_iter().try_for_each(|(link, _)| network::reset(world, link))
+    let links = network::LINKS
+        .iter()
+        .enumerate()
+        .filter(|(_, (_, to))| *to == place);
+    links
+        .into_iter()
+        .try_for_each(|(link, _)| network::reset(world, link))
 }
 
 /// Restores a backup of `saved_in`, with the tokens that are needed at present.
 pub fn restore(world: &mut World, place: usize, saved_in: usize, has_lineage: bool) -> RuleResult {
-    let Some(saved) = world.rng.pick(&world.nemesis.earlier[saved_in]).map(Store::view) else {
+    let Some(saved) = world
+        .rng
+        .pick(&world.nemesis.earlier[saved_in])
+        .map(Store::view)
+    else {
         return Ok(());
     };
     let (present, mut tokens) = (world.datacenters[place].view.acl(), saved.acl().clone());
     let of_caller = fingerprint(rows::management_token(0).expose());
-    let usage = TokenUse { of_caller, ..TokenUse::default() };
+    let usage = TokenUse {
+        of_caller,
+        ..TokenUse::default()
+    };
     keep_needed(present, (&mut tokens, saved.index()), &usage);
     let others = saved.backup_rows().filter(|row| match row {
         Row::Lineage(_) => has_lineage,
         row => !matches!(row, Row::Acl(_)),
     });
     let mut bytes = Vec::new();
-    others.chain(tokens.all().cloned().map(Row::Acl)).for_each(|row| row.put(&mut bytes));
-    let (id, length, scope) =
-        (world.rng.any(), bytes.len() as u64, RestoreScope::All(saved.index()));
-    let part = BackupCommand::Part { id, offset: 0, bytes: bytes.into() };
-    world.note(place, format_args!("backup of {} at {:?}", NAMES[saved_in], saved.index()));
+    others
+        .chain(tokens.all().cloned().map(Row::Acl))
+        .for_each(|row| row.put(&mut bytes));
+    let (id, length, scope) = (
+        world.rng.any(),
+        bytes.len() as u64,
+        RestoreScope::All(saved.index()),
+    );
+    let part = BackupCommand::Part {
+        id,
+        offset: 0,
+        bytes: bytes.into(),
+    };
+    world.note(
+        place,
+        format_args!("backup of {} at {:?}", NAMES[saved_in], saved.index()),
+    );
     world.promises.interrupt();
     if has_lineage && saved_in == place {
         world.promises.logins.note_earlier_data(place);
@@ -131,9 +171,18 @@ pub fn restore(world: &mut World, place: usize, saved_in: usize, has_lineage: bo
         world.promises.logins.note_lost_lineage(place);
     }
     world.datacenters[place].disturbed_at = world.now();
-    for command in [part, BackupCommand::Finish { id, bytes: length, scope }] {
+    for command in [
+        part,
+        BackupCommand::Finish {
+            id,
+            bytes: length,
+            scope,
+        },
+    ] {
         let outcome = world.commit(place, Command::Backup(command), Cause::Restore, None)?;
-        hold("a backup can be restored", outcome == Outcome::Done, || format!("{outcome:?}"))?;
+        hold("a backup can be restored", outcome == Outcome::Done, || {
+            format!("{outcome:?}")
+        })?;
     }
     let view = &world.datacenters[place].view;
     let is_unrecorded = view.has_acl_copies() && !view.copies().has_learned(&CopyScope::Access);
@@ -166,7 +215,10 @@ pub fn configure(world: &mut World, place: usize, change: impl Fn(&mut Settings)
 
 /// `is_complete` is false if the operator changes only `primary_datacenter`.
 pub fn name_primary(world: &mut World, place: usize, primary: usize, is_complete: bool) {
-    world.note(place, format_args!("primary_datacenter = {}", NAMES[primary]));
+    world.note(
+        place,
+        format_args!("primary_datacenter = {}", NAMES[primary]),
+    );
     configure(world, place, |settings| {
         NAMES[primary].clone_into(&mut settings.primary);
         if is_complete && settings.replication_token.is_anonymous() {
@@ -192,10 +244,16 @@ pub fn create_replication_tokens(world: &mut World, owner: usize) -> RuleResult 
 /// Settles all differences of a datacenter, or only one, in either direction.
 pub fn settle(world: &mut World, place: usize, is_final: bool) -> RuleResult {
     let process = world.any_server(place);
-    let keep =
-        if world.rng.chance(if is_final { 300 } else { 500 }) { Side::Copy } else { Side::Source };
+    let keep = if world.rng.chance(if is_final { 300 } else { 500 }) {
+        Side::Copy
+    } else {
+        Side::Source
+    };
     let all = differences::list(&world.datacenters[place].view, &Rights::All, &|_| true).rows;
-    let one = world.rng.pick(&all).filter(|_| !is_final && world.rng.chance(300));
+    let one = world
+        .rng
+        .pick(&all)
+        .filter(|_| !is_final && world.rng.chance(300));
     let name = |row: &Difference| format!("{}/{}", row.kind, row.name);
     let chosen = world.ask(process, |site| {
         let choose = |names| settle::choose(site, &Rights::All, &Settlement { keep, names });
@@ -209,20 +267,38 @@ pub fn settle(world: &mut World, place: usize, is_final: bool) -> RuleResult {
             chosen => chosen,
         }
     });
-    hold("a difference can be settled", chosen.is_ok(), || format!("{chosen:?}"))?;
+    hold("a difference can be settled", chosen.is_ok(), || {
+        format!("{chosen:?}")
+    })?;
     let chosen = chosen.unwrap_or_default();
     for (scope, source) in world.datacenters[place].lead().sources() {
-        let chosen = chosen.iter().filter(|id| scope.has(id)).cloned().collect_set();
+        let chosen = chosen
+            .iter()
+            .filter(|id| scope.has(id))
+            .cloned()
+            .collect_set();
         if chosen.is_empty() {
             continue;
         }
-        world.stats.count("differences settled", chosen.len() as u64);
+        world
+            .stats
+            .count("differences settled", chosen.len() as u64);
         let commands = match keep {
             Side::Copy => world.ask(process, |site| settle::for_source(site, &scope, &chosen)),
             Side::Source => Vec::new(),
         };
         let source = place_of(&source);
-        send_kept_rows(world, Settling { process, source, scope, chosen, keep }, commands)?;
+        send_kept_rows(
+            world,
+            Settling {
+                process,
+                source,
+                scope,
+                chosen,
+                keep,
+            },
+            commands,
+        )?;
     }
     Ok(())
 }
@@ -236,13 +312,28 @@ struct Settling {
 }
 
 fn send_kept_rows(world: &mut World, settling: Settling, mut commands: Vec<Command>) -> RuleResult {
-    let Settling { process, source, scope, chosen, keep } = &settling;
+    let Settling {
+        process,
+        source,
+        scope,
+        chosen,
+        keep,
+    } = &settling;
     if commands.is_empty() {
-        let commands = world.ask(*process, |site| settle::for_copy(site, scope, chosen, *keep));
-        world.store(*process, (commands, Cause::Settlement), Box::new(|_, _| Ok(())));
+        let commands = world.ask(*process, |site| {
+            settle::for_copy(site, scope, chosen, *keep)
+        });
+        world.store(
+            *process,
+            (commands, Cause::Settlement),
+            Box::new(|_, _| Ok(())),
+        );
         return Ok(());
     }
-    let (ends, call) = ((process.datacenter, *source), Call::Adopt(commands.remove(0)));
+    let (ends, call) = (
+        (process.datacenter, *source),
+        Call::Adopt(commands.remove(0)),
+    );
     network::call(world, ends, call, move |world, reply| match reply {
         Ok(Reply::Written(Outcome::Flag(true))) if world.runs(settling.process) => {
             send_kept_rows(world, settling, commands)
@@ -253,9 +344,17 @@ fn send_kept_rows(world: &mut World, settling: Settling, mut commands: Vec<Comma
 
 /// The repairs begin once the links are good again.
 pub fn end_faults(world: &mut World) -> RuleResult {
-    let good_since = world.network.links.iter().map(|link| link.good_since()).max();
+    let good_since = world
+        .network
+        .links
+        .iter()
+        .map(|link| link.good_since())
+        .max();
     let calm_at = good_since.unwrap_or_default().max(world.scale.duration) + RECOVERY_TIME;
-    match calm_at.checked_sub(world.now()).filter(|wait| !wait.is_zero()) {
+    match calm_at
+        .checked_sub(world.now())
+        .filter(|wait| !wait.is_zero())
+    {
         Some(wait) => world.after(wait, end_faults),
         None => world.after(Duration::ZERO, |world| repair(world, 0)),
     }
@@ -268,22 +367,41 @@ fn repair(world: &mut World, round: usize) -> RuleResult {
         return Ok(());
     };
     world.note(0, format_args!("REPAIR {why}"));
-    hold("after a settlement all are equal", round < REPAIRS_MAX, || why)?;
+    hold(
+        "after a settlement all are equal",
+        round < REPAIRS_MAX,
+        || why,
+    )?;
     world.after(REPAIR_INTERVAL, move |world| repair(world, round + 1));
-    let primaries = world.datacenters.each_ref().map(|own| place_of(own.lead().primary()));
-    let primary = (0..NAMES.len()).find(|place| primaries[*place] == *place).unwrap_or_default();
+    let primaries = world
+        .datacenters
+        .each_ref()
+        .map(|own| place_of(own.lead().primary()));
+    let primary = (0..NAMES.len())
+        .find(|place| primaries[*place] == *place)
+        .unwrap_or_default();
     create_replication_tokens(world, primary)?;
     for (place, &followed) in primaries.iter().enumerate() {
         let own = &world.datacenters[place];
         let settings = own.lead().settings;
         let is_stray = followed != primary && round % 4 == 2;
-        let has_token = world.datacenters[primary].rights(&own.lead().token()).is_ok();
+        let has_token = world.datacenters[primary]
+            .rights(&own.lead().token())
+            .is_ok();
         let lacks_token = place != primary && (own.lead().token().is_anonymous() || !has_token);
-        let is_mixed = own.servers.iter().any(|server| server.settings != *settings);
+        let is_mixed = own
+            .servers
+            .iter()
+            .any(|server| server.settings != *settings);
         if is_stray || is_mixed || lacks_token && settings.replication_token.is_anonymous() {
             // Only a change of the setting is an order.
             let is_unchanged = is_stray && settings.primary == NAMES[primary];
-            name_primary(world, place, if is_unchanged { followed } else { primary }, true);
+            name_primary(
+                world,
+                place,
+                if is_unchanged { followed } else { primary },
+                true,
+            );
         }
     }
     match primaries == [primary; 3] {

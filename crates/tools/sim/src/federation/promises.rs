@@ -39,7 +39,10 @@ pub struct Handover {
 impl Promises {
     /// False if the datacenter has applied it before.
     pub fn note_plain_write(&mut self, place: usize, number: usize) -> bool {
-        self.plain_writes.insert(number, Some(place)).flatten().is_none()
+        self.plain_writes
+            .insert(number, Some(place))
+            .flatten()
+            .is_none()
     }
 
     pub fn has_plain_write(&self, number: usize) -> bool {
@@ -48,7 +51,9 @@ impl Promises {
 
     /// A datacenter has lost some or all of its log.
     pub fn forget(&mut self, place: usize) {
-        self.plain_writes.values_mut().for_each(|known| _ = known.take_if(|it| *it == place));
+        self.plain_writes
+            .values_mut()
+            .for_each(|known| _ = known.take_if(|it| *it == place));
     }
 
     /// An operator has changed the data or the settings of a datacenter.
@@ -85,7 +90,11 @@ pub struct EndedLogin {
 impl Logins {
     pub fn note_login(&mut self, issuer: usize, token: RowId) {
         let predates_restores = !self.has_lost_data[issuer];
-        self.open.push(OpenLogin { token, issuer, predates_restores });
+        self.open.push(OpenLogin {
+            token,
+            issuer,
+            predates_restores,
+        });
     }
 
     /// A datacenter has deleted its auth method. Returns the tokens that must end.
@@ -93,7 +102,11 @@ impl Logins {
         let ending = self.open.extract_if(.., |login| login.issuer == issuer);
         let tokens: Vec<RowId> = ending.map(|login| login.token).collect();
         for token in &tokens {
-            self.ended.push(EndedLogin { token: token.clone(), issuer, at });
+            self.ended.push(EndedLogin {
+                token: token.clone(),
+                issuer,
+                at,
+            });
         }
         tokens
     }
@@ -101,7 +114,8 @@ impl Logins {
     /// A datacenter has returned to earlier data of its own, which undoes its deletions.
     pub fn note_earlier_data(&mut self, place: usize) {
         self.has_lost_data[place] = true;
-        self.open.retain(|login| login.issuer != place || login.predates_restores);
+        self.open
+            .retain(|login| login.issuer != place || login.predates_restores);
         self.ended.retain(|login| login.issuer != place);
     }
 
@@ -114,6 +128,7 @@ impl Logins {
 
     /// An operator who settles a difference may choose to have a token again.
     pub fn note_settlement(&mut self, after: &View) {
-        self.ended.retain(|login| after.copied_row(&login.token).is_none());
+        self.ended
+            .retain(|login| after.copied_row(&login.token).is_none());
     }
 }

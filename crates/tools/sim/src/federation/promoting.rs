@@ -28,43 +28,82 @@ pub fn promote(world: &mut World, place: usize, is_forced: bool) -> RuleResult {
     world.note(place, format_args!("operator promote, forced: {is_forced}"));
     let surveyed = move |world: &mut World, peers: Vec<Peer>| {
         let followers = &world.datacenters[place].servers[process.server].followers;
-        let owned = followers.iter().filter(|(scope, _)| !matches!(scope, CopyScope::Keys(_)));
-        let error = owned.filter_map(|(_, it)| it.follower.status().error.clone()).next();
+        let owned = followers
+            .iter()
+            .filter(|(scope, _)| !matches!(scope, CopyScope::Keys(_)));
+        let error = owned
+            .filter_map(|(_, it)| it.follower.status().error.clone())
+            .next();
         let (report, rivals) = world.ask(process, |site| {
-            (promotion::check(site, &peers, error.as_ref()), promotion::rivals(site, &peers))
+            (
+                promotion::check(site, &peers, error.as_ref()),
+                promotion::rivals(site, &peers),
+            )
         });
-        compare(world, Attempt { process, is_forced, peers, report, reads: reads_of(&rivals) })
+        compare(
+            world,
+            Attempt {
+                process,
+                is_forced,
+                peers,
+                report,
+                reads: reads_of(&rivals),
+            },
+        )
     };
     survey(world, process, Box::new(surveyed))
 }
 
 fn compare(world: &mut World, mut attempt: Attempt) -> RuleResult {
-    let Some((peer, scope)) = attempt.reads.pop() else { return decide(world, attempt) };
+    let Some((peer, scope)) = attempt.reads.pop() else {
+        return decide(world, attempt);
+    };
     let process = attempt.process;
     let call = world.ask(process, |site| {
         Call::Copies(promotion::query(site, &scope, &peer), site.token(), None)
     });
-    network::call(world, (process.datacenter, place_of(&peer)), call, move |world, reply| {
-        let is_compared = match reply {
-            _ if !world.runs(process) => return Ok(()),
-            Ok(Reply::Changes(Some(answer), _)) => world.ask(process, |site| {
-                let report = &mut attempt.report;
-                promotion::compare(site, &Rights::All, report, (&peer, &scope), &answer).is_ok()
-            }),
-            _ => false,
-        };
-        attempt.report.unanswered.extend((!is_compared).then_some(peer));
-        compare(world, attempt)
-    })
+    network::call(
+        world,
+        (process.datacenter, place_of(&peer)),
+        call,
+        move |world, reply| {
+            let is_compared = match reply {
+                _ if !world.runs(process) => return Ok(()),
+                Ok(Reply::Changes(Some(answer), _)) => world.ask(process, |site| {
+                    let report = &mut attempt.report;
+                    promotion::compare(site, &Rights::All, report, (&peer, &scope), &answer).is_ok()
+                }),
+                _ => false,
+            };
+            attempt
+                .report
+                .unanswered
+                .extend((!is_compared).then_some(peer));
+            compare(world, attempt)
+        },
+    )
 }
 
 fn decide(world: &mut World, attempt: Attempt) -> RuleResult {
-    let Attempt { process, is_forced, peers, report, .. } = attempt;
+    let Attempt {
+        process,
+        is_forced,
+        peers,
+        report,
+        ..
+    } = attempt;
     let (claim, is_planned, previous) = world.ask(process, |site| {
         let is_planned = promotion::is_planned(site, &peers);
-        (promotion::claim(site, &peers), is_planned, site.primary().to_owned())
+        (
+            promotion::claim(site, &peers),
+            is_planned,
+            site.primary().to_owned(),
+        )
     });
-    world.note(process.datacenter, format_args!("planned: {is_planned}, {:?}", report.obstacles));
+    world.note(
+        process.datacenter,
+        format_args!("planned: {is_planned}, {:?}", report.obstacles),
+    );
     let is_outdated = world.ask(process, |site| promotion::is_outdated(site, &report));
     let is_allowed = !is_outdated && (is_forced || report.obstacles.is_empty());
     let Some(claim) = claim.filter(|_| is_allowed) else {
@@ -76,25 +115,45 @@ fn decide(world: &mut World, attempt: Attempt) -> RuleResult {
         world.stats.count("promotions after a loss", 1);
         return take_over(world, process, claim);
     }
-    world.stats.count(if is_forced { "forced promotions" } else { "planned promotions" }, 1);
+    world.stats.count(
+        if is_forced {
+            "forced promotions"
+        } else {
+            "planned promotions"
+        },
+        1,
+    );
     let ends = (process.datacenter, place_of(&previous));
-    network::call(world, ends, Call::HandOver(claim.clone()), move |world, reply| match reply {
-        _ if !world.runs(process) => Ok(()),
-        _ if is_forced => {
-            let done = move |world: &mut World, _| take_over(world, process, claim);
-            catch_up(world, process, reads_of(&[previous]), Box::new(done))
-        }
-        Ok(Reply::Written(Outcome::Flag(true))) => {
-            let command = world.ask(process, |site| promotion::follow(site, &claim));
-            world.store(process, (Vec::from_iter(command), Cause::Server), Box::new(|_, _| Ok(())));
-            Ok(())
-        }
-        _ => Ok(()),
-    })
+    network::call(
+        world,
+        ends,
+        Call::HandOver(claim.clone()),
+        move |world, reply| match reply {
+            _ if !world.runs(process) => Ok(()),
+            _ if is_forced => {
+                let done = move |world: &mut World, _| take_over(world, process, claim);
+                catch_up(world, process, reads_of(&[previous]), Box::new(done))
+            }
+            Ok(Reply::Written(Outcome::Flag(true))) => {
+                let command = world.ask(process, |site| promotion::follow(site, &claim));
+                world.store(
+                    process,
+                    (Vec::from_iter(command), Cause::Server),
+                    Box::new(|_, _| Ok(())),
+                );
+                Ok(())
+            }
+            _ => Ok(()),
+        },
+    )
 }
 
 fn take_over(world: &mut World, process: Process, claim: Claim) -> RuleResult {
     let command = world.ask(process, |site| promotion::take_over(site, Some(claim)));
-    world.store(process, (vec![command], Cause::Server), Box::new(|_, _| Ok(())));
+    world.store(
+        process,
+        (vec![command], Cause::Server),
+        Box::new(|_, _| Ok(())),
+    );
     Ok(())
 }

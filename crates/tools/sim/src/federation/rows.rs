@@ -38,27 +38,39 @@ impl Cell {
 impl fmt::Display for Cell {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}", self.row)?;
-        self.caller.iter().try_for_each(|caller| write!(out, " from {caller}"))
+        self.caller
+            .iter()
+            .try_for_each(|caller| write!(out, " from {caller}"))
     }
 }
 
 /// The serial numbers in a row. The built-in rows and the operator's tokens have none.
 pub fn cells(row: &CopiedRow) -> SortedMap<Cell, u64> {
     let cell = |caller: Option<&str>, serial: &str| {
-        Some((Cell { row: row.id(), caller: caller.map(str::to_owned) }, serial.parse().ok()?))
+        Some((
+            Cell {
+                row: row.id(),
+                caller: caller.map(str::to_owned),
+            },
+            serial.parse().ok()?,
+        ))
     };
     match row {
         CopiedRow::Acl(row) => cell(None, &row.description).into_iter().collect(),
-        CopiedRow::Key(row) => {
-            cell(None, &String::from_utf8_lossy(row.value())).into_iter().collect()
-        }
+        CopiedRow::Key(row) => cell(None, &String::from_utf8_lossy(row.value()))
+            .into_iter()
+            .collect(),
         CopiedRow::Entry(row) if row.kind == kind::INTENTIONS => {
             let entry: ServiceIntentions = read_row(row);
-            entry.sources.iter().filter_map(|own| cell(Some(&own.name), &own.description)).collect()
+            entry
+                .sources
+                .iter()
+                .filter_map(|own| cell(Some(&own.name), &own.description))
+                .collect()
         }
-        CopiedRow::Entry(row) => {
-            cell(None, &read_row::<ServiceDefaults>(row).external_sni).into_iter().collect()
-        }
+        CopiedRow::Entry(row) => cell(None, &read_row::<ServiceDefaults>(row).external_sni)
+            .into_iter()
+            .collect(),
     }
 }
 
@@ -85,7 +97,10 @@ pub fn intention(
 pub fn defaults(service: &str, serial: u64) -> EntryWrite {
     let fields =
         json!({ "Kind": kind::DEFAULTS, "Name": service, "ExternalSNI": serial.to_string() });
-    EntryWrite::Put { json: Secret::new(fields.to_string()), cas: None }
+    EntryWrite::Put {
+        json: Secret::new(fields.to_string()),
+        cas: None,
+    }
 }
 
 /// A token, policy or role with the serial number of its creation in its id.
@@ -93,7 +108,11 @@ pub fn access_row(kind: AclKind, serial: u64, name: String) -> AclRow {
     let details = match kind {
         AclKind::Policy => {
             let (text, rules, datacenters) = (String::new(), Vec::new().into(), Vec::new());
-            Details::Policy(PolicyDetails { text, rules, datacenters })
+            Details::Policy(PolicyDetails {
+                text,
+                rules,
+                datacenters,
+            })
         }
         AclKind::Role => Details::Role(Vec::new()),
         _ => Details::Token(TokenDetails {
@@ -101,8 +120,16 @@ pub fn access_row(kind: AclKind, serial: u64, name: String) -> AclRow {
             ..Default::default()
         }),
     };
-    let name = if kind == AclKind::Token { String::new() } else { name };
-    AclRow { name, description: serial.to_string(), ..AclRow::new(&id(1, serial), details) }
+    let name = if kind == AclKind::Token {
+        String::new()
+    } else {
+        name
+    };
+    AclRow {
+        name,
+        description: serial.to_string(),
+        ..AclRow::new(&id(1, serial), details)
+    }
 }
 
 pub fn management_token(place: usize) -> Caller {
@@ -116,9 +143,17 @@ pub fn replication_token(place: usize) -> Caller {
 /// The token with the secret that a datacenter copies with, and a new accessor.
 pub fn replication_row(place: usize, serial: u64) -> AclRow {
     let template = REPLICATION.to_owned();
-    let grants = vec![Grant::Template { template, name: None, datacenters: Vec::new() }];
+    let grants = vec![Grant::Template {
+        template,
+        name: None,
+        datacenters: Vec::new(),
+    }];
     let secret = replication_token(place).expose().into();
-    let details = TokenDetails { secret, grants, ..TokenDetails::default() };
+    let details = TokenDetails {
+        secret,
+        grants,
+        ..TokenDetails::default()
+    };
     AclRow::new(&id(5, serial), Details::Token(details))
 }
 
@@ -132,7 +167,9 @@ pub struct Brief<'a>(pub &'a Command);
 impl fmt::Display for Brief<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let row = |row: &CopiedRow| {
-            let serials = cells(row).into_iter().map(|(cell, serial)| (cell.caller, serial));
+            let serials = cells(row)
+                .into_iter()
+                .map(|(cell, serial)| (cell.caller, serial));
             let serials =
                 serials.map(|(caller, it)| format!(" {}#{it}", caller.unwrap_or_default()));
             format!("{}{}", row.id(), String::from_iter(serials))
@@ -147,8 +184,16 @@ impl fmt::Display for Brief<'_> {
         let command = match self.0 {
             Command::Copies(command) => &**command,
             Command::Entries(command) => {
-                let put = command.put.iter().map(|it| row(&CopiedRow::Entry(it.clone().into())));
-                return write!(out, "put {:?}, delete {:?}", Vec::from_iter(put), command.delete);
+                let put = command
+                    .put
+                    .iter()
+                    .map(|it| row(&CopiedRow::Entry(it.clone().into())));
+                return write!(
+                    out,
+                    "put {:?}, delete {:?}",
+                    Vec::from_iter(put),
+                    command.delete
+                );
             }
             command => return write!(out, "{:.260}", format!("{command:?}")),
         };
@@ -160,14 +205,21 @@ impl fmt::Display for Brief<'_> {
             }
             CopyCommand::Arrange(arrangement) => {
                 let owner = arrangement.ownership.as_ref().map(|it| {
-                    let claim = it.claim.as_ref().map(|it| (it.term, &it.primary, &it.former));
+                    let claim = it
+                        .claim
+                        .as_ref()
+                        .map(|it| (it.term, &it.primary, &it.former));
                     (&it.primary, &it.configured, it.is_taking_over, claim)
                 });
                 write!(out, "arrange {owner:?} {:?}", arrangement.streams)
             }
             CopyCommand::Token(token, _) => write!(out, "look up {}", row(&token.row)),
             CopyCommand::Adopt { put, delete } => {
-                write!(out, "adopt {:?}, delete {delete:?}", Vec::from_iter(put.iter().map(row)))
+                write!(
+                    out,
+                    "adopt {:?}, delete {delete:?}",
+                    Vec::from_iter(put.iter().map(row))
+                )
             }
             CopyCommand::DeleteIntention(id) => write!(out, "delete the absent {id:?}"),
             CopyCommand::BeginEpoch { first_index, .. } => {

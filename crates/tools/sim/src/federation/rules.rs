@@ -31,15 +31,23 @@ pub fn note_handover(world: &mut World, from: usize, claim: &Claim) {
     {
         let (at, writes) = (world.now(), owned_writes(world, from));
         let ended_tokens = BTreeSet::new();
-        world.promises.handover =
-            Some(Handover { from, claim, at, writes, ended_tokens, has_rival: false });
+        world.promises.handover = Some(Handover {
+            from,
+            claim,
+            at,
+            writes,
+            ended_tokens,
+            has_rival: false,
+        });
     }
 }
 
 /// Notes if the promoted datacenter is about to take the rows of a second primary, instead of those
 /// that were handed over.
 fn note_rival(world: &mut World, place: usize) {
-    let Some(handover) = &mut world.promises.handover else { return };
+    let Some(handover) = &mut world.promises.handover else {
+        return;
+    };
     let site = world.datacenters[place].lead();
     if handover.claim.primary == NAMES[place] && site.claim() == Some(&handover.claim) {
         let source = place_of(site.primary());
@@ -54,16 +62,31 @@ pub fn check_handover(world: &mut World, place: usize) -> RuleResult {
     let site = world.datacenters[place].lead();
     let has_taken_over = |claim: &Claim| site.is_primary() && site.claim() == Some(claim);
     let is_early = world.promises.planned.as_ref().is_some_and(has_taken_over);
-    let handover = world.promises.handover.take_if(|it| has_taken_over(&it.claim));
-    hold(ONE_OWNER, !is_early, || format!("{} is the primary before the handover", NAMES[place]))?;
-    let Some(Handover { from, claim, at, mut writes, ended_tokens, has_rival }) = handover else {
+    let handover = world
+        .promises
+        .handover
+        .take_if(|it| has_taken_over(&it.claim));
+    hold(ONE_OWNER, !is_early, || {
+        format!("{} is the primary before the handover", NAMES[place])
+    })?;
+    let Some(Handover {
+        from,
+        claim,
+        at,
+        mut writes,
+        ended_tokens,
+        has_rival,
+    }) = handover
+    else {
         return Ok(());
     };
     let old = world.datacenters[from].lead();
     if old.claim() != Some(&claim) {
         return Ok(());
     }
-    hold(ONE_OWNER, !old.is_primary(), || format!("{} and {}", NAMES[from], NAMES[place]))?;
+    hold(ONE_OWNER, !old.is_primary(), || {
+        format!("{} and {}", NAMES[from], NAMES[place])
+    })?;
     let scopes = [CopyScope::Access, CopyScope::Entries];
     let is_connected = |scope: &CopyScope| connected_since(world, place, from, scope) < at;
     // A rival has replaced the old primary, whose last writes then become conflicts. The ledger
@@ -76,13 +99,18 @@ pub fn check_handover(world: &mut World, place: usize) -> RuleResult {
     // The deletion of these tokens may or may not have reached the new primary yet.
     writes.retain(|cell, _| !ended_tokens.contains(&cell.row));
     taken.retain(|cell, _| !ended_tokens.contains(&cell.row));
-    hold("a planned promotion loses no write", taken == writes, || {
-        format!("{} has {taken:?} for {writes:?}", NAMES[place])
-    })
+    hold(
+        "a planned promotion loses no write",
+        taken == writes,
+        || format!("{} has {taken:?} for {writes:?}", NAMES[place]),
+    )
 }
 
 fn owned_writes(world: &World, place: usize) -> SortedMap<Cell, u64> {
-    let owned = world.ledger.present(place).filter(|(it, _)| it.row.family() != RowFamily::Keys);
+    let owned = world
+        .ledger
+        .present(place)
+        .filter(|(it, _)| it.row.family() != RowFamily::Keys);
     owned.map(|(cell, serial)| (cell.clone(), serial)).collect()
 }
 
@@ -111,12 +139,22 @@ pub fn audit(world: &mut World) -> RuleResult {
             let disturbed_at = own.disturbed_at.max(world.datacenters[source].disturbed_at);
             // A server that has started asks the others first, and one of them may be silent.
             let is_arranged = own.view.copies().streams().contains_key(&scope);
-            let ready_at = disturbed_at + if is_arranged { Duration::ZERO } else { DIAL_LONGEST };
+            let ready_at = disturbed_at
+                + if is_arranged {
+                    Duration::ZERO
+                } else {
+                    DIAL_LONGEST
+                };
             let calm_since = connected_since(world, copy, source, &scope).max(ready_at);
             // No value of `primary_datacenter` may have a majority. The status then says so.
             let settings = SortedSet::from_iter(own.servers.iter().map(|it| &it.settings.primary));
             let is_calm = now > calm_since + COPY_TIME_MAX && (is_arranged || settings.len() == 1);
-            let pair = Pair { copy, source, scope: &scope, is_calm };
+            let pair = Pair {
+                copy,
+                source,
+                scope: &scope,
+                is_calm,
+            };
             check_revocations(world, pair)?;
             check_status(world, pair)?;
         }
@@ -137,14 +175,25 @@ struct Pair<'a> {
 
 fn check_revocations(
     world: &mut World,
-    Pair { copy, source, scope, is_calm }: Pair<'_>,
+    Pair {
+        copy,
+        source,
+        scope,
+        is_calm,
+    }: Pair<'_>,
 ) -> RuleResult {
     if !is_calm || !world.datacenters[source].lead().is_primary() {
         return Ok(());
     }
     let (now, mut checked) = (world.now(), 0);
-    for (cell, serial) in world.ledger.present(copy).filter(|(cell, _)| scope.has(&cell.row)) {
-        let Some(theirs) = world.ledger.held[source].get(cell) else { continue };
+    for (cell, serial) in world
+        .ledger
+        .present(copy)
+        .filter(|(cell, _)| scope.has(&cell.row))
+    {
+        let Some(theirs) = world.ledger.held[source].get(cell) else {
+            continue;
+        };
         if theirs.cause != Cause::Client || now < theirs.changed_at + COPY_TIME_MAX {
             continue;
         }
@@ -162,7 +211,10 @@ fn check_revocations(
         };
         checked += u64::from(cell.gives_access());
         hold(REVOCATION, holds, || {
-            format!("{cell} is {serial} in {}, and {theirs:?} in {}", NAMES[copy], NAMES[source])
+            format!(
+                "{cell} is {serial} in {}, and {theirs:?} in {}",
+                NAMES[copy], NAMES[source]
+            )
         })?;
     }
     world.stats.count("permissions compared", checked);
@@ -171,44 +223,85 @@ fn check_revocations(
 
 /// The source cannot send this revocation, since it refuses the token that would read it.
 fn check_replication_token(world: &World, copy: usize) -> RuleResult {
-    let Some((source, id, at)) = &world.promises.revoked_tokens[copy] else { return Ok(()) };
+    let Some((source, id, at)) = &world.promises.revoked_tokens[copy] else {
+        return Ok(());
+    };
     let (own, theirs) = (&world.datacenters[copy], &world.datacenters[*source]);
     if place_of(own.lead().primary()) != *source || !theirs.lead().is_primary() {
         return Ok(());
     }
     let calm_since = (world.network.link(copy, *source).good_since() + RECOVERY_TIME).max(*at);
     let calm_since = calm_since.max(own.disturbed_at).max(theirs.disturbed_at);
-    let [is_kept, is_back] =
-        [own, theirs].map(|it| it.view.copied_row(&RowId::acl(AclKind::Token, id)).is_some());
-    hold(REVOCATION, !is_kept || is_back || world.now() < calm_since + COPY_TIME_MAX, || {
-        format!("{} keeps its replication token {id}, which was deleted at {at:?}", NAMES[copy])
-    })
+    let [is_kept, is_back] = [own, theirs].map(|it| {
+        it.view
+            .copied_row(&RowId::acl(AclKind::Token, id))
+            .is_some()
+    });
+    hold(
+        REVOCATION,
+        !is_kept || is_back || world.now() < calm_since + COPY_TIME_MAX,
+        || {
+            format!(
+                "{} keeps its replication token {id}, which was deleted at {at:?}",
+                NAMES[copy]
+            )
+        },
+    )
 }
 
-fn check_status(world: &mut World, Pair { copy, source, scope, is_calm }: Pair<'_>) -> RuleResult {
+fn check_status(
+    world: &mut World,
+    Pair {
+        copy,
+        source,
+        scope,
+        is_calm,
+    }: Pair<'_>,
+) -> RuleResult {
     let (now, own) = (world.now(), &world.datacenters[copy]);
-    let followers = own.servers.iter().filter_map(|server| server.followers.get(scope));
+    let followers = own
+        .servers
+        .iter()
+        .filter_map(|server| server.followers.get(scope));
     let good = followers.filter(|running| {
         let status = running.follower.status();
         status.error.is_none() && status.behind_since.is_none() && status.source == NAMES[source]
     });
     let as_of = good.map(|running| running.current_as_of).max();
     // Its servers have not seen the last entry yet.
-    let Some(as_of) = as_of.filter(|_| !own.is_looking) else { return Ok(()) };
-    let as_of = if is_calm { as_of.max(now - COPY_TIME_MAX) } else { as_of };
+    let Some(as_of) = as_of.filter(|_| !own.is_looking) else {
+        return Ok(());
+    };
+    let as_of = if is_calm {
+        as_of.max(now - COPY_TIME_MAX)
+    } else {
+        as_of
+    };
     let is_named = own.view.copies().conflicts(scope).next().is_some();
     if is_named || world.datacenters[source].disturbed_at >= as_of {
         return Ok(());
     }
     let (ledger, lacks_tokens) = (&world.ledger, own.lead().lacks_tokens());
-    let cells = ledger.present(copy).chain(ledger.present(source)).map(|(cell, _)| cell);
+    let cells = ledger
+        .present(copy)
+        .chain(ledger.present(source))
+        .map(|(cell, _)| cell);
     for cell in cells.filter(|cell| scope.has(&cell.row)) {
         let [held, wanted] = [copy, source].map(|place| ledger.serial(place, cell));
-        let is_newer = ledger.held[source].get(cell).is_some_and(|it| it.changed_at >= as_of);
+        let is_newer = ledger.held[source]
+            .get(cell)
+            .is_some_and(|it| it.changed_at >= as_of);
         let is_unused = lacks_tokens && cell.is_token() && held.is_none();
-        hold("a status of ok means equal", held == wanted || is_newer || is_unused, || {
-            format!("{cell} is {held:?} in {}, and {wanted:?} in {}", NAMES[copy], NAMES[source])
-        })?;
+        hold(
+            "a status of ok means equal",
+            held == wanted || is_newer || is_unused,
+            || {
+                format!(
+                    "{cell} is {held:?} in {}, and {wanted:?} in {}",
+                    NAMES[copy], NAMES[source]
+                )
+            },
+        )?;
     }
     world.stats.count("good statuses compared", 1);
     Ok(())
@@ -219,23 +312,42 @@ pub fn disagreement(world: &World) -> Option<String> {
     let sites = world.datacenters.each_ref().map(|own| own.lead());
     let primaries = SortedSet::from_iter(sites.map(|site| site.primary()));
     if primaries.len() > 1 {
-        return Some(format!("they follow {:?}", sites.map(|site| site.primary())));
+        return Some(format!(
+            "they follow {:?}",
+            sites.map(|site| site.primary())
+        ));
     }
     let primary = sites[place_of(sites[0].primary())];
     for (own, site) in world.datacenters.iter().zip(sites) {
         let keys = CopyScope::Keys(COPIED.into());
-        for (scope, owner) in
-            [(CopyScope::Access, primary), (CopyScope::Entries, primary), (keys, sites[0])]
-        {
+        for (scope, owner) in [
+            (CopyScope::Access, primary),
+            (CopyScope::Entries, primary),
+            (keys, sites[0]),
+        ] {
             let ids = [site, owner].map(|it| it.view.copied_rows(&scope).map(|it| it.row.id()));
             let differs = |id: &RowId| match [site, owner].map(|it| it.view.copied_row(id)) {
                 [Some(held), Some(wanted)] => !held.row.has_content_of(&wanted.row),
                 [None, _] => !site.lacks_tokens() || !matches!(id, RowId::Acl(AclKind::Token, _)),
                 _ => true,
             };
-            let named = site.view.copies().conflicts(&scope).map(|(id, _)| id.clone());
-            if let Some(id) = ids.into_iter().flatten().filter(differs).chain(named).next() {
-                return Some(format!("{id} differs in {} and {}", site.name(), owner.name()));
+            let named = site
+                .view
+                .copies()
+                .conflicts(&scope)
+                .map(|(id, _)| id.clone());
+            if let Some(id) = ids
+                .into_iter()
+                .flatten()
+                .filter(differs)
+                .chain(named)
+                .next()
+            {
+                return Some(format!(
+                    "{id} differs in {} and {}",
+                    site.name(),
+                    owner.name()
+                ));
             }
         }
         let followers = own.servers.iter().flat_map(|server| &server.followers);

@@ -40,7 +40,16 @@ pub fn serve(world: &mut World, place: usize, sender: Sender, call: Rc<Call>) ->
         Call::Standing => Reply::Standing(world.ask(process, Standing::of)),
         Call::Copies(..) => {
             let ends_at = world.now() + READ_WAIT_MAX;
-            return read(world, place, ParkedRead { sender, call, topics: Vec::new(), ends_at });
+            return read(
+                world,
+                place,
+                ParkedRead {
+                    sender,
+                    call,
+                    topics: Vec::new(),
+                    ends_at,
+                },
+            );
         }
     };
     network::answer(world, &sender, reply);
@@ -50,12 +59,21 @@ pub fn serve(world: &mut World, place: usize, sender: Sender, call: Rc<Call>) ->
 fn plain_write(
     world: &mut World,
     place: usize,
-    Sender { link, number, origin, .. }: Sender,
+    Sender {
+        link,
+        number,
+        origin,
+        ..
+    }: Sender,
 ) -> Result<Reply, Violation> {
     let write = Command::Kv(KvCommand::Set(kv_set("plain".into(), number as u64)));
     let outcome = world.commit(place, write, Cause::Client, Some(origin))?;
     let view = &world.datacenters[place].view;
-    if view.kv().get(&"plain".into()).is_some_and(|row| row.modify_index == view.index()) {
+    if view
+        .kv()
+        .get(&"plain".into())
+        .is_some_and(|row| row.modify_index == view.index())
+    {
         let is_first = world.promises.note_plain_write(place, number);
         let is_sent = !world.network.unsent.contains(&number);
         hold("a write is applied once", is_first && is_sent, || {
@@ -69,8 +87,13 @@ fn plain_write(
 
 fn read(world: &mut World, place: usize, mut parked: ParkedRead) -> RuleResult {
     let (now, call) = (world.now(), parked.call.clone());
-    let Call::Copies(query, caller, wait) = &*call else { return Ok(()) };
-    let (own, query) = (&mut world.datacenters[place], Query::Copies(query.clone().into()));
+    let Call::Copies(query, caller, wait) = &*call else {
+        return Ok(());
+    };
+    let (own, query) = (
+        &mut world.datacenters[place],
+        Query::Copies(query.clone().into()),
+    );
     let rights = own.rights(caller);
     let reply = match rights.and_then(|it| may_ask(own.access(), &it, &query).map(|()| it)) {
         Ok(rights) => {
@@ -80,7 +103,9 @@ fn read(world: &mut World, place: usize, mut parked: ParkedRead) -> RuleResult {
                 own.parked.push(parked);
                 return Ok(());
             }
-            let Body::Copies(changes) = answer.body else { return Ok(()) };
+            let Body::Copies(changes) = answer.body else {
+                return Ok(());
+            };
             Reply::Changes(changes, now)
         }
         Err(denial) => {
@@ -99,14 +124,18 @@ fn read(world: &mut World, place: usize, mut parked: ParkedRead) -> RuleResult {
 /// Answers the reads that these events concern, and those whose time is over.
 pub fn wake(world: &mut World, place: usize, events: &[Event]) -> RuleResult {
     let (now, mut touched) = (world.now(), Vec::new());
-    events.iter().for_each(|event| watch::touched(event, |topic| touched.push(topic)));
+    events
+        .iter()
+        .for_each(|event| watch::touched(event, |topic| touched.push(topic)));
     let is_touched = |waited: &Topic| {
         touched.iter().any(|topic| match (waited, topic) {
             (Topic::KvPrefix(prefix), Topic::KvKey(key)) => key.0.starts_with(&prefix.0),
             _ => waited == topic,
         })
     };
-    let changes_rights = events.contains(&Event::Acl { changes_rights: true });
+    let changes_rights = events.contains(&Event::Acl {
+        changes_rights: true,
+    });
     for parked in std::mem::take(&mut world.datacenters[place].parked) {
         let is_denied = || {
             matches!(&*parked.call, Call::Copies(_, caller, _)

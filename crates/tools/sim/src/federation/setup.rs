@@ -10,7 +10,17 @@ use crate::workload::Scale;
 
 pub fn world(seed: u64, scale: Scale) -> World {
     let (serve, arranged, wake) = (serving::serve, rules::check_handover, serving::wake);
-    World::new(seed, scale, Actors { start, serve, arranged, wake, review })
+    World::new(
+        seed,
+        scale,
+        Actors {
+            start,
+            serve,
+            arranged,
+            wake,
+            review,
+        },
+    )
 }
 
 fn start(world: &mut World) -> RuleResult {

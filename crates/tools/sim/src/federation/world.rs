@@ -93,7 +93,13 @@ impl World {
         delay: Duration,
         action: impl FnOnce(&mut World) -> RuleResult + 'static,
     ) {
-        self.after(delay, move |world| if world.runs(process) { action(world) } else { Ok(()) });
+        self.after(delay, move |world| {
+            if world.runs(process) {
+                action(world)
+            } else {
+                Ok(())
+            }
+        });
     }
 
     pub(super) fn runs(&self, process: Process) -> bool {
@@ -102,7 +108,8 @@ impl World {
 
     pub(super) fn note(&mut self, datacenter: usize, text: Arguments<'_>) {
         let index = self.datacenters[datacenter].view.index();
-        self.trace.note(self.queue.now(), NAMES[datacenter], index.0, text);
+        self.trace
+            .note(self.queue.now(), NAMES[datacenter], index.0, text);
     }
 
     /// Calls the shipped code as one server.
@@ -133,7 +140,11 @@ impl World {
         let before = self.datacenters[place].view.clone();
         let applied = self.datacenters[place].apply(now, command.clone(), origin);
         let after = &self.datacenters[place].view;
-        let entry = Applied { command: &command, events: &applied.events, cause };
+        let entry = Applied {
+            command: &command,
+            events: &applied.events,
+            cause,
+        };
         self.ledger.observe(now, place, [&before, after], entry)?;
         if cause == Cause::Settlement {
             self.promises.logins.note_settlement(after);

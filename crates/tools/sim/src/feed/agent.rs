@@ -54,16 +54,32 @@ pub struct Agent {
 impl Agent {
     pub fn new(name: String, down_policy: DownPolicy, age_max: Duration) -> Agent {
         let rights = RightsCache::new(resolver().into(), TOKEN_TTL, down_policy);
-        let copies = Copies { rights, age_max, ..Copies::default() };
-        Agent { name, copies, down_policy, ..Agent::default() }
+        let copies = Copies {
+            rights,
+            age_max,
+            ..Copies::default()
+        };
+        Agent {
+            name,
+            copies,
+            down_policy,
+            ..Agent::default()
+        }
     }
 
     pub fn restart(&mut self, now: Duration) {
         let (moment, age_max) = (self.moment(now), self.copies.age_max);
-        let saved = self.copies.views.save(moment.now, moment.wall_ms, Duration::ZERO);
+        let saved = self
+            .copies
+            .views
+            .save(moment.now, moment.wall_ms, Duration::ZERO);
         let fresh = Agent::new(self.name.clone(), self.down_policy, age_max);
-        *self =
-            Agent { started_at: now, heard_at: self.heard_at, cut_until: self.cut_until, ..fresh };
+        *self = Agent {
+            started_at: now,
+            heard_at: self.heard_at,
+            cut_until: self.cut_until,
+            ..fresh
+        };
         self.copies.views = Views::restore(saved, moment.wall_ms, age_max);
     }
 
@@ -73,7 +89,10 @@ impl Agent {
         Moment {
             now: now - self.started_at,
             wall_ms: now.as_millis().try_into().unwrap_or(u64::MAX),
-            heard: Confirmation { at, age: Duration::ZERO },
+            heard: Confirmation {
+                at,
+                age: Duration::ZERO,
+            },
             shown_at: 0,
             is_connected: self.server.is_some(),
             knows_server: true,
@@ -116,26 +135,39 @@ impl Agent {
         found: &Found,
     ) -> RuleResult {
         let (position, query) = (found.content.position, topic.query());
-        let before = self.positions.insert((topic.clone(), position.scope), position.index);
-        hold("views never go back", before <= Some(position.index), || {
-            format!("{topic:?} was at {before:?}")
-        })?;
+        let before = self
+            .positions
+            .insert((topic.clone(), position.scope), position.index);
+        hold(
+            "views never go back",
+            before <= Some(position.index),
+            || format!("{topic:?} was at {before:?}"),
+        )?;
         // The agent may not know yet that the token has other permissions, but it had these, and
         // not only before the last batch of its stream.
-        let since = self.told.streamed.get(&StreamId::Token(caller.digest())).map_or(1, |it| it.0);
-        let all_rights =
-            (since..=history.newest().0).rev().map(|it| history.rights(Index(it), caller));
+        let since = self
+            .told
+            .streamed
+            .get(&StreamId::Token(caller.digest()))
+            .map_or(1, |it| it.0);
+        let all_rights = (since..=history.newest().0)
+            .rev()
+            .map(|it| history.rights(Index(it), caller));
         let mut all_rights =
             all_rights.filter(|it| Some(it.fingerprint()) == position.scope.map(|it| it.rights));
         let Some(rights) = all_rights.next() else {
-            return hold("a view belongs to its rights", false, || format!("{position:?}"));
+            return hold("a view belongs to its rights", false, || {
+                format!("{position:?}")
+            });
         };
         let truth = history.state(position.index).answer(&query, &rights);
         let own = found.content.rows.answer(&query);
         let is_same = own.is_some_and(|body| bytes(&body) == bytes(&truth.body))
             && (truth.index, truth.is_filtered)
                 == (found.content.index.index, found.content.index.is_filtered);
-        hold("a view is the state at its index", is_same, || format!("{found:?} for {truth:?}"))
+        hold("a view is the state at its index", is_same, || {
+            format!("{found:?} for {truth:?}")
+        })
     }
 
     /// True if it has answered.
@@ -155,7 +187,13 @@ impl Agent {
         let query = FeedTopic::Service(service.clone()).query();
         let truth = history.state(sealed.seal.index).body(&query, &Rights::All);
         let is_true = sealed.seal.covers(service, &Vec::from(sealed.rows.clone()))
-            && sealed.rows.answer(&query).is_some_and(|body| bytes(&body) == bytes(&truth));
-        hold("a keeper has a committed state", is_true, || format!("{sealed:?}")).map(|()| true)
+            && sealed
+                .rows
+                .answer(&query)
+                .is_some_and(|body| bytes(&body) == bytes(&truth));
+        hold("a keeper has a committed state", is_true, || {
+            format!("{sealed:?}")
+        })
+        .map(|()| true)
     }
 }

@@ -57,18 +57,28 @@ pub fn any_topic(rng: &mut Rng) -> FeedTopic {
 impl History {
     pub fn new() -> History {
         let store = Store::default();
-        let mut history =
-            History { entries: Vec::new(), states: vec![store.view()], store, acl: resolver() };
+        let mut history = History {
+            entries: Vec::new(),
+            states: vec![store.view()],
+            store,
+            acl: resolver(),
+        };
         history.commit(Command::System(SystemCommand::ClusterId(uuid::Uuid::max())));
         for (number, secret) in TOKENS.into_iter().enumerate() {
-            let link = Grant::Link { kind: AclKind::Policy, id: id(number), name: String::new() };
+            let link = Grant::Link {
+                kind: AclKind::Policy,
+                id: id(number),
+                name: String::new(),
+            };
             let token = TokenDetails {
                 secret: secret.into(),
                 grants: vec![link],
                 ..TokenDetails::default()
             };
-            for row in [policy(number, false), AclRow::new(&id(number + 9), Details::Token(token))]
-            {
+            for row in [
+                policy(number, false),
+                AclRow::new(&id(number + 9), Details::Token(token)),
+            ] {
                 history.commit(Command::Acl(AclCommand::BuiltIn(Box::new(row))));
             }
         }
@@ -76,7 +86,11 @@ impl History {
     }
 
     fn commit(&mut self, command: Command) {
-        let entry = Entry { at: LogIndex(self.store.at().0 + 1), stamp: Stamp::default(), command };
+        let entry = Entry {
+            at: LogIndex(self.store.at().0 + 1),
+            stamp: Stamp::default(),
+            command,
+        };
         self.store.apply(&entry);
         self.entries.push(entry);
         self.states.push(self.store.view());
@@ -91,7 +105,9 @@ impl History {
     }
 
     pub fn rights(&self, index: Index, caller: &Caller) -> Rights {
-        self.acl.rights(self.state(index), caller, || 0).unwrap_or_default()
+        self.acl
+            .rights(self.state(index), caller, || 0)
+            .unwrap_or_default()
     }
 
     pub fn write(&mut self, rng: &mut Rng) {
@@ -114,10 +130,15 @@ impl History {
             }
             // These fill the journal.
             2..4 => Command::Kv(set(rng, "large", 1 << 20)),
-            4..6 => Command::System(SystemCommand::ReapOldest { through: self.newest(), most: 2 }),
+            4..6 => Command::System(SystemCommand::ReapOldest {
+                through: self.newest(),
+                most: 2,
+            }),
             6..25 => Command::Kv(any_key(rng)),
             25..45 => {
-                let ops = (0..3).map(|_| TxnOp::Kv(KvOp::Write(any_key(rng)))).collect();
+                let ops = (0..3)
+                    .map(|_| TxnOp::Kv(KvOp::Write(any_key(rng))))
+                    .collect();
                 Command::Txn(TxnCommand { ops })
             }
             45..58 => Command::Catalog(CatalogCommand::Deregister(Deregister {
@@ -144,17 +165,34 @@ fn policy(number: usize, is_narrow: bool) -> AclRow {
     };
     let all =
         [Resource::Key, Resource::Service, Resource::Node].map(|it| rule(it, "", Access::Read));
-    let hidden = [(Resource::Key, "a/secret"), (Resource::Service, "db"), (Resource::Node, "n1")];
-    let hidden =
-        hidden.into_iter().filter(|_| is_narrow).map(|(it, name)| rule(it, name, Access::Deny));
+    let hidden = [
+        (Resource::Key, "a/secret"),
+        (Resource::Service, "db"),
+        (Resource::Node, "n1"),
+    ];
+    let hidden = hidden
+        .into_iter()
+        .filter(|_| is_narrow)
+        .map(|(it, name)| rule(it, name, Access::Deny));
     let rules = all.into_iter().chain(hidden).collect();
-    let details = PolicyDetails { text: String::new(), rules, datacenters: Vec::new() };
-    AclRow { name: format!("policy{number}"), ..AclRow::new(&id(number), Details::Policy(details)) }
+    let details = PolicyDetails {
+        text: String::new(),
+        rules,
+        datacenters: Vec::new(),
+    };
+    AclRow {
+        name: format!("policy{number}"),
+        ..AclRow::new(&id(number), Details::Policy(details))
+    }
 }
 
 fn registration(rng: &mut Rng) -> Register {
     let (id, service) = (format!("s{}", rng.below(3)), any_of(rng, &SERVICES).into());
-    let service_id = if rng.chance(700) { id.clone() } else { String::new() };
+    let service_id = if rng.chance(700) {
+        id.clone()
+    } else {
+        String::new()
+    };
     let check = CheckRow {
         id: format!("check {service_id}").into(),
         service_id: service_id.into(),
@@ -163,9 +201,17 @@ fn registration(rng: &mut Rng) -> Register {
     };
     let address = format!("10.0.0.{}", rng.below(2));
     Register {
-        node: NodeRow { node: any_of(rng, &NODES).into(), address, ..NodeRow::default() },
+        node: NodeRow {
+            node: any_of(rng, &NODES).into(),
+            address,
+            ..NodeRow::default()
+        },
         skip_node_update: rng.chance(800),
-        service: Some(ServiceRow { id: id.into(), service, ..ServiceRow::default() }),
+        service: Some(ServiceRow {
+            id: id.into(),
+            service,
+            ..ServiceRow::default()
+        }),
         checks: vec![check],
     }
 }

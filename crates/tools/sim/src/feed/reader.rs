@@ -17,10 +17,25 @@ pub struct Reader {
 
 impl Reader {
     pub fn new(rng: &mut Rng) -> Reader {
-        let many = [FeedTopic::Services, FeedTopic::Checks, FeedTopic::Prefix("a/".into())];
-        let topic = if rng.chance(700) { many[rng.place(3)].clone() } else { any_topic(rng) };
-        let query = FeedQuery { topics: vec![topic], ..FeedQuery::default() };
-        Reader { query, caller: any_of(rng, &TOKENS).into(), rows: TopicRows::default() }
+        let many = [
+            FeedTopic::Services,
+            FeedTopic::Checks,
+            FeedTopic::Prefix("a/".into()),
+        ];
+        let topic = if rng.chance(700) {
+            many[rng.place(3)].clone()
+        } else {
+            any_topic(rng)
+        };
+        let query = FeedQuery {
+            topics: vec![topic],
+            ..FeedQuery::default()
+        };
+        Reader {
+            query,
+            caller: any_of(rng, &TOKENS).into(),
+            rows: TopicRows::default(),
+        }
     }
 
     pub fn read(
@@ -30,9 +45,15 @@ impl Reader {
         rng: &mut Rng,
         stats: &mut Stats,
     ) -> RuleResult {
-        let Some((batch, _)) = server.read(&self.query, &self.caller) else { return Ok(()) };
+        let Some((batch, _)) = server.read(&self.query, &self.caller) else {
+            return Ok(());
+        };
         let before = self.query.after.map(|it| it.index);
-        hold("no index goes back", before <= Some(batch.end.index), || format!("{batch:?}"))?;
+        hold(
+            "no index goes back",
+            before <= Some(batch.end.index),
+            || format!("{batch:?}"),
+        )?;
         if let Some((_, rows)) = &batch.snapshot {
             stats.count("resets of readers", 1);
             self.rows = rows.clone().into();
@@ -41,8 +62,11 @@ impl Reader {
             self.apply(change)?;
             if rng.chance(200) {
                 stats.count_fault("reader stopped within a batch", true);
-                self.query.after =
-                    Some(Position { index: change.index, place: Some(change.place), ..batch.end });
+                self.query.after = Some(Position {
+                    index: change.index,
+                    place: Some(change.place),
+                    ..batch.end
+                });
                 return Ok(());
             }
         }
@@ -50,7 +74,10 @@ impl Reader {
         if batch.end.place.is_some() {
             return Ok(());
         }
-        let all = Query::Feed(Box::new(FeedQuery { after: None, ..self.query.clone() }));
+        let all = Query::Feed(Box::new(FeedQuery {
+            after: None,
+            ..self.query.clone()
+        }));
         let rights = history.rights(batch.end.index, &self.caller);
         let Body::Feed(truth) = history.state(batch.end.index).body(&all, &rights) else {
             return Ok(());

@@ -42,9 +42,15 @@ struct Stream {
 
 impl Stream {
     fn seal(&self, access: &LocalServer<RequestId>) -> Option<Message> {
-        let [FeedTopic::Service(service)] = self.query.topics.as_slice() else { return None };
+        let [FeedTopic::Service(service)] = self.query.topics.as_slice() else {
+            return None;
+        };
         let view = access.view();
-        access.acl.rights(&view, &self.caller, || 0).ok().filter(|it| it.reads_catalog())?;
+        access
+            .acl
+            .rights(&view, &self.caller, || 0)
+            .ok()
+            .filter(|it| it.reads_catalog())?;
         Seal::of(&view, service, 0).map(Message::Seal)
     }
 }
@@ -62,8 +68,17 @@ impl Server {
         let store = replayed.clone();
         let mut access = LocalServer::new(store.view());
         access.acl = resolver();
-        access.role.set(Role { caught_up: true, ..Role::default() });
-        Server { store, access, streams: SortedMap::new(), paused: Vec::new(), outbox: Vec::new() }
+        access.role.set(Role {
+            caught_up: true,
+            ..Role::default()
+        });
+        Server {
+            store,
+            access,
+            streams: SortedMap::new(),
+            paused: Vec::new(),
+            outbox: Vec::new(),
+        }
     }
 
     pub fn applied(&self) -> usize {
@@ -75,8 +90,17 @@ impl Server {
     }
 
     pub fn apply(&mut self, entries: &[Entry]) {
-        let events = entries.iter().flat_map(|entry| self.store.apply(entry).events).collect();
-        requests::publish(&self.access, StateUpdate { view: self.store.view(), events });
+        let events = entries
+            .iter()
+            .flat_map(|entry| self.store.apply(entry).events)
+            .collect();
+        requests::publish(
+            &self.access,
+            StateUpdate {
+                view: self.store.view(),
+                events,
+            },
+        );
         let paused = std::mem::take(&mut self.paused);
         let mut woken = Vec::new();
         requests::announce(&self.access, |waker, wakeup| woken.push((waker, wakeup)));
@@ -109,15 +133,24 @@ impl Server {
     pub fn follow(&mut self, number: u64, query: FeedQuery, caller: Caller) {
         let mut request = request(&query, &caller, None);
         let step = request.begin(&self.access);
-        self.streams
-            .insert(number, Stream { query, caller, request, is_first: true, is_ahead: false });
+        self.streams.insert(
+            number,
+            Stream {
+                query,
+                caller,
+                request,
+                is_first: true,
+                is_ahead: false,
+            },
+        );
         self.go_on(number, step);
     }
 
     /// A real server renews all seals every 30 seconds. Only these streams depend on that.
     pub fn renew_seals(&mut self) {
         for (number, stream) in self.streams.iter().filter(|(_, stream)| stream.is_ahead) {
-            self.outbox.extend(stream.seal(&self.access).map(|it| (*number, it)));
+            self.outbox
+                .extend(stream.seal(&self.access).map(|it| (*number, it)));
         }
     }
 
@@ -144,11 +177,16 @@ impl Server {
             };
             stream.query.after = Some(batch.end);
             let is_ahead = at.0 < batch.end.index.0;
-            let wait = Wait { index: batch.end.whole_index(), max: Duration::from_secs(600) };
+            let wait = Wait {
+                index: batch.end.whole_index(),
+                max: Duration::from_secs(600),
+            };
             if std::mem::take(&mut stream.is_first) || !batch.is_empty() {
                 stream.is_ahead = is_ahead;
-                self.outbox.push((number, Message::Batch(Box::new(batch), at)));
-                self.outbox.extend(stream.seal(&self.access).map(|it| (number, it)));
+                self.outbox
+                    .push((number, Message::Batch(Box::new(batch), at)));
+                self.outbox
+                    .extend(stream.seal(&self.access).map(|it| (number, it)));
             }
             stream.request = request(&stream.query, &stream.caller, Some(wait));
             if is_ahead {
@@ -160,10 +198,18 @@ impl Server {
 }
 
 fn request(query: &FeedQuery, caller: &Caller, wait: Option<Wait>) -> ReadRequest {
-    ReadRequest::new(Query::Feed(Box::new(query.clone())), Read { wait, ..Read::stale(caller) })
+    ReadRequest::new(
+        Query::Feed(Box::new(query.clone())),
+        Read {
+            wait,
+            ..Read::stale(caller)
+        },
+    )
 }
 
 fn batch_of(answer: &Arc<CountedAnswer>) -> Option<(Batch, LogIndex)> {
-    let Body::Feed(batch) = &answer.answer().body else { return None };
+    let Body::Feed(batch) = &answer.answer().body else {
+        return None;
+    };
     Some((Batch::clone(batch), answer.answer().at))
 }

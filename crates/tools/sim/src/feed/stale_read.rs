@@ -43,16 +43,29 @@ impl StaleRead<'_> {
             if let Some(MemoryCopy::View(view)) =
                 memory.find(&mut self.agent.copies, &moment, &query, token)
             {
-                return self.use_view(&key, &view, view.age).map(|()| "DNS answer from a view");
+                return self
+                    .use_view(&key, &view, view.age)
+                    .map(|()| "DNS answer from a view");
             }
         }
-        let mode = ReadMode { accepts_copy: true, is_blocking: false, is_internal: false };
-        let (mut read, mut input) =
-            (ClientRead::new(&query, &caller, &key, mode), ReadInput::Start);
+        let mode = ReadMode {
+            accepts_copy: true,
+            is_blocking: false,
+            is_internal: false,
+        };
+        let (mut read, mut input) = (
+            ClientRead::new(&query, &caller, &key, mode),
+            ReadInput::Start,
+        );
         loop {
-            input = match (read.step(&mut self.agent.copies, &moment, input), self.server) {
+            input = match (
+                read.step(&mut self.agent.copies, &moment, input),
+                self.server,
+            ) {
                 (ReadStep::FromView(view, age), _) => {
-                    return self.use_view(&key, &view, age).map(|()| "stale read from a view");
+                    return self
+                        .use_view(&key, &view, age)
+                        .map(|()| "stale read from a view");
                 }
                 (ReadStep::FromKeeper(list, rights, age), _) => {
                     return self
@@ -60,20 +73,33 @@ impl StaleRead<'_> {
                         .map(|()| "stale read from a keeper");
                 }
                 (ReadStep::FromLastAnswer(rows, age), _) => {
-                    return self.check_last_answer(&key, &rows, age).map(|()| "repeated answer");
+                    return self
+                        .check_last_answer(&key, &rows, age)
+                        .map(|()| "repeated answer");
                 }
                 (ReadStep::ConfirmView(..), None) => ReadInput::ViewUnconfirmed,
                 (ReadStep::ConfirmView(feed, _), Some(server)) => {
                     self.agent.heard_at = self.now;
                     let heard = self.agent.moment(self.now).heard;
-                    server.read(&feed, &caller).map_or(ReadInput::ViewUnusable, |(batch, at)| {
-                        self.agent.copies.views.confirm(heard, (&feed, &caller), &batch, at);
-                        ReadInput::ViewConfirmed
-                    })
+                    server
+                        .read(&feed, &caller)
+                        .map_or(ReadInput::ViewUnusable, |(batch, at)| {
+                            self.agent
+                                .copies
+                                .views
+                                .confirm(heard, (&feed, &caller), &batch, at);
+                            ReadInput::ViewConfirmed
+                        })
                 }
                 (ReadStep::AskServer(wait_max), None) => {
-                    let keepers = Some(KeeperAccess { until_ms: u64::MAX, is_checked: true });
-                    ReadInput::NoServer { is_pending: wait_max.is_some(), keepers }
+                    let keepers = Some(KeeperAccess {
+                        until_ms: u64::MAX,
+                        is_checked: true,
+                    });
+                    ReadInput::NoServer {
+                        is_pending: wait_max.is_some(),
+                        keepers,
+                    }
                 }
                 (ReadStep::AskServer(_), Some(server)) => {
                     self.ask_server(server, &read, &key);
@@ -96,27 +122,42 @@ impl StaleRead<'_> {
         let answer = self.history.state(server.index()).answer(&query, &rights);
         read.note_answer(&mut self.agent.copies, &moment, &answer.body);
         if let Some((rows, rights)) = encode_answer(&answer, usize::MAX).zip(self.rights()) {
-            self.agent.told.of_answers.insert(key.clone(), Some(rights.clone()));
-            let last = RememberedAnswer { rows, confirmed: moment.heard, rights, version: None };
+            self.agent
+                .told
+                .of_answers
+                .insert(key.clone(), Some(rights.clone()));
+            let last = RememberedAnswer {
+                rows,
+                confirmed: moment.heard,
+                rights,
+                version: None,
+            };
             self.agent.copies.answers.put(key.clone(), last);
         }
     }
 
     fn rights(&mut self) -> Option<Rights> {
-        self.agent.rights(self.now, self.history, self.server, &self.caller)
+        self.agent
+            .rights(self.now, self.history, self.server, &self.caller)
     }
 
     fn use_view(&mut self, key: &Bytes, view: &Found, age: Option<Duration>) -> RuleResult {
-        self.agent.check_view(self.history, &self.topic, &self.caller, view)?;
+        self.agent
+            .check_view(self.history, &self.topic, &self.caller, view)?;
         self.check_stated_age(age.unwrap_or_default(), self.time_without_server())?;
         self.check_age_limits(age.unwrap_or_default())?;
         if self.agent.copies.is_outdated(key, view) {
-            let (moment, answer) =
-                (self.agent.moment(self.now), view.content.answer(&self.topic.query()));
+            let (moment, answer) = (
+                self.agent.moment(self.now),
+                view.content.answer(&self.topic.query()),
+            );
             let rows = answer.and_then(|answer| encode_answer(&answer, usize::MAX));
-            self.agent.copies.replace_answer(&moment, key.clone(), &self.caller, view, rows);
+            self.agent
+                .copies
+                .replace_answer(&moment, key.clone(), &self.caller, view, rows);
             let told = &mut self.agent.told;
-            told.of_answers.insert(key.clone(), told.fetched.get(&self.caller).cloned());
+            told.of_answers
+                .insert(key.clone(), told.fetched.get(&self.caller).cloned());
         }
         Ok(())
     }
@@ -125,8 +166,12 @@ impl StaleRead<'_> {
         self.check_stated_age(age, self.now - Duration::from_millis(list.seal.at_ms))?;
         self.check_age_limits(age)?;
         let answer = list.answer(&self.topic.query(), rights);
-        let is_permitted = answer.as_ref().is_some_and(|it| self.is_permitted(it, it.index));
-        hold("a copy needs permission", is_permitted, || format!("{answer:?}"))
+        let is_permitted = answer
+            .as_ref()
+            .is_some_and(|it| self.is_permitted(it, it.index));
+        hold("a copy needs permission", is_permitted, || {
+            format!("{answer:?}")
+        })
     }
 
     /// `max_stale` does not limit the last answer, but `down_policy = "deny"` does.
@@ -136,8 +181,12 @@ impl StaleRead<'_> {
         let (told, answer) = (&self.agent.told, decode_answer(rows));
         let is_permitted = self.agent.down_policy == DownPolicy::Allow
             || told.of_answers.get(key) == Some(&told.fetched.get(&self.caller).cloned())
-            || answer.as_ref().is_ok_and(|it| self.is_permitted(it, Index(it.at.0)));
-        hold("a copy needs permission", is_permitted, || format!("{answer:?}"))
+            || answer
+                .as_ref()
+                .is_ok_and(|it| self.is_permitted(it, Index(it.at.0)));
+        hold("a copy needs permission", is_permitted, || {
+            format!("{answer:?}")
+        })
     }
 
     /// True if the permissions that the agent fetched last give this answer in that state.
@@ -148,24 +197,33 @@ impl StaleRead<'_> {
     }
 
     fn time_without_server(&self) -> Duration {
-        self.server.map_or(self.now - self.agent.heard_at, |_| Duration::ZERO)
+        self.server
+            .map_or(self.now - self.agent.heard_at, |_| Duration::ZERO)
     }
 
     fn check_stated_age(&self, stated: Duration, at_least: Duration) -> RuleResult {
         // The wall clock counts whole milliseconds.
-        hold("a copy states its age", stated + Duration::from_millis(1) >= at_least, || {
-            format!("{:?} states {stated:?} after {at_least:?}", self.topic)
-        })
+        hold(
+            "a copy states its age",
+            stated + Duration::from_millis(1) >= at_least,
+            || format!("{:?} states {stated:?} after {at_least:?}", self.topic),
+        )
     }
 
     fn check_age_limits(&self, age: Duration) -> RuleResult {
         let what = || format!("{:?} is {age:?} old", self.topic);
-        hold("no copy is older than max_stale", age <= self.agent.copies.age_max, what)?;
+        hold(
+            "no copy is older than max_stale",
+            age <= self.agent.copies.age_max,
+            what,
+        )?;
         self.check_down_policy(age)
     }
 
     fn check_down_policy(&self, age: Duration) -> RuleResult {
         let holds = self.agent.down_policy != DownPolicy::Deny || age <= TOKEN_TTL;
-        hold("the down policy denies", holds, || format!("{:?} after {age:?}", self.topic))
+        hold("the down policy denies", holds, || {
+            format!("{:?} after {age:?}", self.topic)
+        })
     }
 }

@@ -63,19 +63,29 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64, scale: Scale) -> World {
-        let (mut rng, history, mut queue) =
-            (Rng::new(seed, Stream::Clients), History::new(), Queue::default());
-        let maintenance = (0..AGENTS).map(Event::Maintain).chain((0..SERVERS).map(Event::Apply));
+        let (mut rng, history, mut queue) = (
+            Rng::new(seed, Stream::Clients),
+            History::new(),
+            Queue::default(),
+        );
+        let maintenance = (0..AGENTS)
+            .map(Event::Maintain)
+            .chain((0..SERVERS).map(Event::Apply));
         maintenance
             .chain([Event::Operation, Event::Fault])
             .for_each(|it| queue.after(Duration::ZERO, it));
-        queue.after(scale.duration + CALM_TIME - Duration::from_secs(2), Event::RenewSeals);
+        queue.after(
+            scale.duration + CALM_TIME - Duration::from_secs(2),
+            Event::RenewSeals,
+        );
         let mut replayed = Store::default();
         let start = |_| Some(Server::start(&history.entries, &mut replayed));
         World {
             servers: (0..SERVERS).map(start).collect(),
             replayed,
-            agents: (0..AGENTS).map(|number| any_agent(number, &mut rng)).collect(),
+            agents: (0..AGENTS)
+                .map(|number| any_agent(number, &mut rng))
+                .collect(),
             readers: (0..READERS).map(|_| Reader::new(&mut rng)).collect(),
             streams: SortedMap::new(),
             last_stream: 0,
@@ -121,12 +131,22 @@ impl World {
             }
             Event::StartServer(number) => {
                 let lost = self.rng.place(5);
-                let entries =
-                    self.history.entries.len().saturating_sub(lost).max(2 * TOKENS.len() + 1);
-                self.servers[number] =
-                    Some(Server::start(&self.history.entries[..entries], &mut self.replayed));
+                let entries = self
+                    .history
+                    .entries
+                    .len()
+                    .saturating_sub(lost)
+                    .max(2 * TOKENS.len() + 1);
+                self.servers[number] = Some(Server::start(
+                    &self.history.entries[..entries],
+                    &mut self.replayed,
+                ));
             }
-            Event::RenewSeals => self.servers.iter_mut().flatten().for_each(Server::renew_seals),
+            Event::RenewSeals => self
+                .servers
+                .iter_mut()
+                .flatten()
+                .for_each(Server::renew_seals),
             Event::Maintain(number) => {
                 self.again(Duration::from_millis(300), event);
                 self.maintain(number);
@@ -144,7 +164,9 @@ impl World {
                 self.stats.done("write");
             }
             2..4 => {
-                let Some(server) = &self.servers[server] else { return Ok(()) };
+                let Some(server) = &self.servers[server] else {
+                    return Ok(());
+                };
                 let reader = &mut self.readers[self.rng.place(READERS)];
                 reader.read(server, &self.history, &mut self.rng, &mut self.stats)?;
                 self.stats.done("read of the feed");
@@ -163,8 +185,10 @@ impl World {
 
     fn read_view(&mut self, number: usize) -> RuleResult {
         let (topic, now) = (any_topic(&mut self.rng), self.uptime(number));
-        let (caller, agent) =
-            (Caller::from(any_of(&mut self.rng, &TOKENS)), &mut self.agents[number]);
+        let (caller, agent) = (
+            Caller::from(any_of(&mut self.rng, &TOKENS)),
+            &mut self.agents[number],
+        );
         let found = agent.copies.views.find(now, 0, &topic, &caller.digest());
         if let Some(found) = &found {
             agent.check_view(&self.history, &topic, &caller, found)?;
@@ -178,12 +202,19 @@ impl World {
             return Ok(());
         };
         let after = found.as_ref().map(|found| found.content.position);
-        let query = FeedQuery { topics: vec![topic.clone()], after, is_for_view: true };
+        let query = FeedQuery {
+            topics: vec![topic.clone()],
+            after,
+            is_for_view: true,
+        };
         // This answer overtakes the stream's answers.
         if found.is_none_or(|it| !it.is_followed || self.rng.chance(200))
             && let Some((batch, at)) = server.read(&query, &caller)
         {
-            agent.copies.views.confirm(confirmation(now), (&query, &caller), &batch, at);
+            agent
+                .copies
+                .views
+                .confirm(confirmation(now), (&query, &caller), &batch, at);
             agent.copies.views.want(now, topic, &caller);
         }
         self.carry_out(number);
@@ -194,24 +225,43 @@ impl World {
         // Most decisions are made without a server.
         let cut_off = self.agents.iter().position(|agent| agent.server.is_none());
         let number = cut_off.filter(|_| self.rng.chance(700)).unwrap_or(number);
-        let (topic, keeper) = (any_topic(&mut self.rng), &self.agents[self.rng.place(AGENTS)]);
-        let (views, keepers) = (&keeper.copies.views, keeper.keepers.iter().map(String::as_str));
+        let (topic, keeper) = (
+            any_topic(&mut self.rng),
+            &self.agents[self.rng.place(AGENTS)],
+        );
+        let (views, keepers) = (
+            &keeper.copies.views,
+            keeper.keepers.iter().map(String::as_str),
+        );
         let list = match &topic {
             FeedTopic::Service(service) => views.hand_out(service, &keeper.name, keepers).cloned(),
             _ => None,
         };
-        let (agent, caller) = (&mut self.agents[number], any_of(&mut self.rng, &TOKENS).into());
+        let (agent, caller) = (
+            &mut self.agents[number],
+            any_of(&mut self.rng, &TOKENS).into(),
+        );
         let server = agent.server.and_then(|it| self.servers[it].as_ref());
         let (history, now) = (&self.history, self.queue.now());
-        let read = StaleRead { agent, server, history, now, topic, caller };
+        let read = StaleRead {
+            agent,
+            server,
+            history,
+            now,
+            topic,
+            caller,
+        };
         self.stats.done(read.run(list, self.rng.chance(200))?);
         self.carry_out(number);
         Ok(())
     }
 
     fn fault(&mut self) {
-        let (agent, server, now) =
-            (self.rng.place(AGENTS), self.rng.place(SERVERS), self.queue.now());
+        let (agent, server, now) = (
+            self.rng.place(AGENTS),
+            self.rng.place(SERVERS),
+            self.queue.now(),
+        );
         let name = match self.rng.below(10) {
             0..2 => {
                 self.kill(server);
@@ -229,7 +279,9 @@ impl World {
             5..7 => {
                 let all = self.agents.iter().map(|agent| agent.name.clone());
                 let all = Vec::from_iter(all.filter(|_| self.rng.chance(700)));
-                self.agents.iter_mut().for_each(|agent| agent.keepers.clone_from(&all));
+                self.agents
+                    .iter_mut()
+                    .for_each(|agent| agent.keepers.clone_from(&all));
                 "keepers came or went"
             }
             _ => {
@@ -243,7 +295,9 @@ impl World {
 
     fn kill(&mut self, server: usize) {
         let users = (0..AGENTS).filter(|agent| self.agents[*agent].server == Some(server));
-        Vec::from_iter(users).into_iter().for_each(|agent| self.disconnect(agent));
+        Vec::from_iter(users)
+            .into_iter()
+            .for_each(|agent| self.disconnect(agent));
         if self.servers[server].take().is_some() {
             self.again(Duration::from_secs(2), Event::StartServer(server));
         }
@@ -260,10 +314,16 @@ impl World {
 
     fn end_stream(&mut self, number: usize, id: &StreamId) {
         let agent = &mut self.agents[number];
-        agent.copies.views.lose(id, confirmation(self.queue.now() - agent.started_at));
+        agent
+            .copies
+            .views
+            .lose(id, confirmation(self.queue.now() - agent.started_at));
         if let Some((stream, _)) = agent.streams.get_mut(id).and_then(Option::take) {
             self.streams.remove(&stream);
-            self.servers.iter_mut().flatten().for_each(|server| server.cancel(stream));
+            self.servers
+                .iter_mut()
+                .flatten()
+                .for_each(|server| server.cancel(stream));
         }
     }
 
@@ -277,13 +337,22 @@ impl World {
             return;
         }
         agent.server = agent.server.or(self.servers[other].as_ref().map(|_| other));
-        let Some(server) = agent.server.and_then(|it| self.servers[it].as_mut()) else { return };
+        let Some(server) = agent.server.and_then(|it| self.servers[it].as_mut()) else {
+            return;
+        };
         for service in SERVICES.map(ServiceName::from) {
             if holders(&service, agent.keepers.iter().map(String::as_str)).contains(&&*agent.name) {
-                agent.copies.views.want(now, FeedTopic::Service(service), &TOKENS[0].into());
+                agent
+                    .copies
+                    .views
+                    .want(now, FeedTopic::Service(service), &TOKENS[0].into());
             }
         }
-        for (id, stream) in agent.streams.iter_mut().filter(|(_, stream)| stream.is_none()) {
+        for (id, stream) in agent
+            .streams
+            .iter_mut()
+            .filter(|(_, stream)| stream.is_none())
+        {
             if let Some((query, caller)) = agent.copies.views.subscription(id) {
                 self.last_stream += 1;
                 self.streams.insert(self.last_stream, (number, id.clone()));
@@ -295,9 +364,13 @@ impl World {
     }
 
     fn arrive(&mut self, stream: u64, message: Message) {
-        let Some((number, id)) = self.streams.get(&stream).cloned() else { return };
+        let Some((number, id)) = self.streams.get(&stream).cloned() else {
+            return;
+        };
         let agent = &mut self.agents[number];
-        let Some(Some((_, caller))) = &agent.streams.get(&id).cloned() else { return };
+        let Some(Some((_, caller))) = &agent.streams.get(&id).cloned() else {
+            return;
+        };
         let now = self.queue.now();
         agent.heard_at = now;
         let goes_on = match (message, &id) {
@@ -311,7 +384,10 @@ impl World {
                     let server = agent.server.and_then(|it| self.servers[it].as_ref());
                     agent.rights(now, &self.history, server, caller);
                 }
-                agent.copies.views.receive(now - agent.started_at, &id, caller, &batch, at)
+                agent
+                    .copies
+                    .views
+                    .receive(now - agent.started_at, &id, caller, &batch, at)
             }
             (Message::Seal(mut seal), _) => {
                 seal.at_ms = agent.moment(now).wall_ms;
@@ -348,9 +424,15 @@ impl World {
     }
 
     fn send(&mut self) {
-        let outboxes = self.servers.iter_mut().flatten().map(|it| std::mem::take(&mut it.outbox));
+        let outboxes = self
+            .servers
+            .iter_mut()
+            .flatten()
+            .map(|it| std::mem::take(&mut it.outbox));
         for (stream, message) in outboxes.flatten() {
-            let Some((agent, _)) = self.streams.get(&stream) else { continue };
+            let Some((agent, _)) = self.streams.get(&stream) else {
+                continue;
+            };
             let arrival = self.queue.now() + self.rng.around(Duration::from_millis(50));
             let last = &mut self.agents[*agent].last_arrival;
             *last = arrival.max(*last);
@@ -363,15 +445,24 @@ impl World {
     fn check_end(&mut self) -> RuleResult {
         let (newest, now) = (self.history.newest(), self.queue.now());
         for _ in 0..200 {
-            let (topic, agent) =
-                (any_topic(&mut self.rng), &mut self.agents[self.rng.place(AGENTS)]);
+            let (topic, agent) = (
+                any_topic(&mut self.rng),
+                &mut self.agents[self.rng.place(AGENTS)],
+            );
             let (caller, query) = (Caller::from(any_of(&mut self.rng, &TOKENS)), topic.query());
             let found = agent.copies.views.find(now, 0, &topic, &caller.digest());
-            let Some(found) = found.filter(|found| found.is_followed) else { continue };
-            let truth =
-                self.history.state(newest).body(&query, &self.history.rights(newest, &caller));
-            let is_current =
-                found.content.rows.answer(&query).is_some_and(|it| bytes(&it) == bytes(&truth));
+            let Some(found) = found.filter(|found| found.is_followed) else {
+                continue;
+            };
+            let truth = self
+                .history
+                .state(newest)
+                .body(&query, &self.history.rights(newest, &caller));
+            let is_current = found
+                .content
+                .rows
+                .answer(&query)
+                .is_some_and(|it| bytes(&it) == bytes(&truth));
             hold("views catch up", is_current && found.age.is_none(), || {
                 format!("{found:?} for {truth:?}")
             })?;
@@ -385,10 +476,14 @@ impl World {
                     &agent.name,
                     agent.keepers.iter().map(String::as_str),
                 );
-                sealed.and_then(|it| it.rows.answer(&query)).is_some_and(|it| bytes(&it) == truth)
+                sealed
+                    .and_then(|it| it.rows.answer(&query))
+                    .is_some_and(|it| bytes(&it) == truth)
             };
             let count = self.agents.iter().filter(is_current).count();
-            hold("keepers catch up", count == 2, || format!("{count} have {service}"))?;
+            hold("keepers catch up", count == 2, || {
+                format!("{count} have {service}")
+            })?;
         }
         Ok(())
     }
@@ -401,7 +496,10 @@ fn any_agent(number: usize, rng: &mut Rng) -> Agent {
 }
 
 fn confirmation(at: Duration) -> Confirmation {
-    Confirmation { at, age: Duration::ZERO }
+    Confirmation {
+        at,
+        age: Duration::ZERO,
+    }
 }
 
 impl Simulated for World {

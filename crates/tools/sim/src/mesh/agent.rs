@@ -55,17 +55,29 @@ struct Leaf {
 impl Agent {
     pub fn start(records: Vec<ProxyRecord>, now: Duration) -> Agent {
         let roster = Roster::restore(records, now.as_secs());
-        Agent { roster, started_at: now, streams: SortedMap::new(), leaves: SortedMap::new() }
+        Agent {
+            roster,
+            started_at: now,
+            streams: SortedMap::new(),
+            leaves: SortedMap::new(),
+        }
     }
 
     pub fn close(&mut self, proxy: usize, now: Duration) {
-        let Some(stream) = self.streams.remove(&proxy) else { return };
-        let id = stream.feed.registration().map_or("", |registration| &registration.id);
+        let Some(stream) = self.streams.remove(&proxy) else {
+            return;
+        };
+        let id = stream
+            .feed
+            .registration()
+            .map_or("", |registration| &registration.id);
         self.roster.disconnect(id, stream.connection, now.as_secs());
     }
 
     fn stream(&mut self, id: StreamId) -> Option<&mut Stream> {
-        self.streams.get_mut(&id.proxy).filter(|stream| stream.id == id)
+        self.streams
+            .get_mut(&id.proxy)
+            .filter(|stream| stream.id == id)
     }
 }
 
@@ -74,7 +86,9 @@ pub fn connect(world: &mut World, place: usize) -> RuleResult {
     let now = world.now();
     let proxy = &world.proxies[place];
     let can_ask = now >= proxy.cut_until.max(world.servers_cut_until);
-    let Some(agent) = world.agent.as_mut().filter(|_| can_ask) else { return Ok(()) };
+    let Some(agent) = world.agent.as_mut().filter(|_| can_ask) else {
+        return Ok(());
+    };
     if agent.streams.contains_key(&place) {
         return Ok(());
     }
@@ -87,7 +101,9 @@ pub fn connect(world: &mut World, place: usize) -> RuleResult {
         confirms_plans: true,
     };
     let number = world.rng.any();
-    let Ok(admission) = agent.roster.admit(applicant, now.as_secs(), number) else { return Ok(()) };
+    let Ok(admission) = agent.roster.admit(applicant, now.as_secs(), number) else {
+        return Ok(());
+    };
     let facts = AgentFacts {
         datacenter: DATACENTER.into(),
         dns_domain: "consul".into(),
@@ -95,11 +111,18 @@ pub fn connect(world: &mut World, place: usize) -> RuleResult {
         advertises_ipv6: false,
         memory_bytes: 1 << 30,
     };
-    let id = StreamId { proxy: place, number };
+    let id = StreamId {
+        proxy: place,
+        number,
+    };
     let stream = Stream {
         id,
         connection: admission.connection,
-        feed: Feed::new(Subject::Proxy(admission.registration.into()), facts, admission.status),
+        feed: Feed::new(
+            Subject::Proxy(admission.registration.into()),
+            facts,
+            admission.status,
+        ),
         subscriptions: SortedMap::new(),
         opened_at: now,
     };
@@ -111,33 +134,62 @@ pub fn connect(world: &mut World, place: usize) -> RuleResult {
 
 pub fn step(world: &mut World, id: StreamId, input: Input) -> RuleResult {
     let now = world.now();
-    let Some(agent) = &mut world.agent else { return Ok(()) };
-    let Some(stream) = agent.streams.get_mut(&id.proxy).filter(|stream| stream.id == id) else {
+    let Some(agent) = &mut world.agent else {
+        return Ok(());
+    };
+    let Some(stream) = agent
+        .streams
+        .get_mut(&id.proxy)
+        .filter(|stream| stream.id == id)
+    else {
         return Ok(());
     };
     let deadline_s = stream.feed.deadline_s();
     let effects = stream.feed.step(input, now.as_secs());
     if let Some(registration) = stream.feed.registration() {
-        agent.roster.update(stream.connection, registration, stream.feed.status(), now.as_secs());
+        agent.roster.update(
+            stream.connection,
+            registration,
+            stream.feed.status(),
+            now.as_secs(),
+        );
     }
-    if let Some(new_s) = stream.feed.deadline_s().filter(|new_s| Some(*new_s) != deadline_s) {
-        world.queue.at(Duration::from_secs(new_s), Event::Step(id, Input::Wake));
+    if let Some(new_s) = stream
+        .feed
+        .deadline_s()
+        .filter(|new_s| Some(*new_s) != deadline_s)
+    {
+        world
+            .queue
+            .at(Duration::from_secs(new_s), Event::Step(id, Input::Wake));
     }
-    effects.into_iter().try_for_each(|effect| carry_out(world, id, effect))
+    effects
+        .into_iter()
+        .try_for_each(|effect| carry_out(world, id, effect))
 }
 
 fn carry_out(world: &mut World, id: StreamId, effect: Effect) -> RuleResult {
     let now = world.now();
     if let Effect::Send(update) = &effect {
-        world.note("send", id.proxy, format_args!("{:.100}", format!("{update:?}")));
+        world.note(
+            "send",
+            id.proxy,
+            format_args!("{:.100}", format!("{update:?}")),
+        );
         rules::check_update(world, id.proxy, update)?;
     }
-    let Some(agent) = &mut world.agent else { return Ok(()) };
-    let Some(stream) = agent.stream(id) else { return Ok(()) };
+    let Some(agent) = &mut world.agent else {
+        return Ok(());
+    };
+    let Some(stream) = agent.stream(id) else {
+        return Ok(());
+    };
     match effect {
         Effect::Subscribe(subscription, what) => {
             stream.subscriptions.insert(subscription, what);
-            world.queue.after(Duration::ZERO, Event::Read(id, subscription));
+            world
+                .queue
+                .after(Duration::ZERO, Event::Read(id, subscription));
         }
         Effect::Unsubscribe(subscription) => drop(stream.subscriptions.remove(&subscription)),
         Effect::Send(update) => {
@@ -170,13 +222,20 @@ pub fn read(world: &mut World, id: StreamId, subscription: SubscriptionId) {
     let result = reading(world, id.proxy, what);
     let time = world.rng.between(Duration::ZERO, READ_TIME_MAX);
     let pause = world.rng.between(Duration::ZERO, READ_INTERVAL_MAX);
-    world.queue.after(time, Event::Step(id, Input::Read(subscription, result)));
-    world.queue.after(time + pause, Event::Read(id, subscription));
+    world
+        .queue
+        .after(time, Event::Step(id, Input::Read(subscription, result)));
+    world
+        .queue
+        .after(time + pause, Event::Read(id, subscription));
 }
 
 fn reading(world: &mut World, place: usize, what: Subscription) -> Result<Reading, ReadError> {
     if world.now() < world.servers_cut_until {
-        return Err(ReadError { is_denial: false, text: "No known Consul servers".to_owned() });
+        return Err(ReadError {
+            is_denial: false,
+            text: "No known Consul servers".to_owned(),
+        });
     }
     let token = match what.reader {
         Reader::Proxy => &world.proxies[place].token,
@@ -193,12 +252,19 @@ fn reading(world: &mut World, place: usize, what: Subscription) -> Result<Readin
         Topic::Instances(source) => {
             rights?;
             if source.datacenter == WEST && world.west_cut.contains(&world.now()) {
-                return Err(ReadError { is_denial: false, text: "No cluster leader".to_owned() });
+                return Err(ReadError {
+                    is_denial: false,
+                    text: "No cluster leader".to_owned(),
+                });
             }
             // The list changes every few seconds.
             let rows = (world.now().as_secs() / 4).to_string();
-            let instances =
-                Instances { service: source.name.clone(), source, rows, left: Vec::new() };
+            let instances = Instances {
+                service: source.name.clone(),
+                source,
+                rows,
+                left: Vec::new(),
+            };
             Reading::Instances {
                 instances,
                 is_hidden: false,
@@ -210,7 +276,9 @@ fn reading(world: &mut World, place: usize, what: Subscription) -> Result<Readin
 }
 
 fn certificate(world: &mut World, service: String, rights: &Rights) -> Result<Reading, ReadError> {
-    rights.require(Resource::Service.write(&service)).map_err(denied)?;
+    rights
+        .require(Resource::Service.write(&service))
+        .map_err(denied)?;
     let now_ms = u64::try_from(world.now().as_millis()).unwrap_or_default();
     let mut end_s = 0;
     if let Some(agent) = &mut world.agent {
@@ -233,5 +301,8 @@ fn certificate(world: &mut World, service: String, rights: &Rights) -> Result<Re
 }
 
 fn denied(denial: Denial) -> ReadError {
-    ReadError { is_denial: true, text: denial.to_string() }
+    ReadError {
+        is_denial: true,
+        text: denial.to_string(),
+    }
 }

@@ -44,23 +44,34 @@ pub fn strike(world: &mut World) -> RuleResult {
     let place = world.rng.place(SERVICES.len());
     let until = now + world.rng.between(Duration::ZERO, FAULT_TIME_MAX);
     world.note("fault", place, format_args!("{fault:?} until {until:?}"));
-    world.stats.count_fault(name, world.history.has_recent_change(now));
+    world
+        .stats
+        .count_fault(name, world.history.has_recent_change(now));
     world.history.last_fault_at = now;
     let proxy = &mut world.proxies[place];
     match fault {
         Fault::CutServers => world.servers_cut_until = world.servers_cut_until.max(until),
         Fault::CutWest => {
-            let start = if world.west_cut.contains(&now) { world.west_cut.start } else { now };
+            let start = if world.west_cut.contains(&now) {
+                world.west_cut.start
+            } else {
+                now
+            };
             world.west_cut = start..world.west_cut.end.max(until);
         }
         Fault::RestartAgent => {
             if let Some(agent) = world.agent.take() {
-                world.queue.at(until, Event::StartAgent(agent.roster.records()));
+                world
+                    .queue
+                    .at(until, Event::StartAgent(agent.roster.records()));
             }
         }
         Fault::CutProxy => {
             proxy.cut_until = proxy.cut_until.max(until);
-            world.agent.iter_mut().for_each(|agent| agent.close(place, now));
+            world
+                .agent
+                .iter_mut()
+                .for_each(|agent| agent.close(place, now));
         }
         Fault::StallProxy => proxy.stalled_until = proxy.stalled_until.max(until),
         Fault::DeleteToken => {
@@ -82,7 +93,11 @@ fn register(world: &mut World, place: usize, is_registered: bool) -> RuleResult 
     proxy.is_registered = is_registered;
     proxy.registration_changed_at = now;
     let input = Input::Registration(is_registered.then(|| proxy.registration.clone().into()));
-    match world.agent.as_ref().and_then(|agent| agent.streams.get(&place)) {
+    match world
+        .agent
+        .as_ref()
+        .and_then(|agent| agent.streams.get(&place))
+    {
         Some(stream) => agent::step(world, stream.id, input),
         None => Ok(()),
     }
@@ -99,8 +114,14 @@ fn repair(world: &mut World, place: usize) -> RuleResult {
         proxy.token_deleted_at = None;
     }
     if !has_token || world.rng.chance(500) {
-        world.proxies[place].process = Process { started_at: now, ..Process::default() };
-        world.agent.iter_mut().for_each(|agent| agent.close(place, now));
+        world.proxies[place].process = Process {
+            started_at: now,
+            ..Process::default()
+        };
+        world
+            .agent
+            .iter_mut()
+            .for_each(|agent| agent.close(place, now));
     }
     register(world, place, true)
 }

@@ -88,9 +88,10 @@ impl Process {
                 Update::Certificate(certificate) => {
                     self.certificate_end_s = certificate.chain.parse().unwrap_or_default();
                 }
-                Update::Unregistered => {
-                    self.plan.iter_mut().for_each(|plan| plan.set_draining(true))
-                }
+                Update::Unregistered => self
+                    .plan
+                    .iter_mut()
+                    .for_each(|plan| plan.set_draining(true)),
                 _ => {}
             }
         }
@@ -108,17 +109,31 @@ impl Process {
         let inbound = listeners.filter(|listener| listener.role == Role::Inbound);
         let mut sites = inbound.flat_map(|listener| &listener.sites);
         self.certificate_end_s > 0
-            && sites.any(|site| Policy::new(&site.intentions).of(caller).allows_connection(false))
+            && sites.any(|site| {
+                Policy::new(&site.intentions)
+                    .of(caller)
+                    .allows_connection(false)
+            })
     }
 
     /// The datacenters of its upstream, in the order in which it tries them.
     pub fn failover_order(&self) -> Vec<&str> {
-        let Some(plan) = &self.plan else { return Vec::new() };
-        let upstreams = plan.listeners.iter().filter(|listener| listener.role == Role::Upstream);
-        let routes = upstreams.flat_map(|listener| &listener.sites).flat_map(|site| &site.routes);
-        let targets =
-            routes.flat_map(|route| &route.splits).flat_map(|split| plan.targets_of(split));
-        targets.map(|target| target.source.datacenter.as_str()).collect()
+        let Some(plan) = &self.plan else {
+            return Vec::new();
+        };
+        let upstreams = plan
+            .listeners
+            .iter()
+            .filter(|listener| listener.role == Role::Upstream);
+        let routes = upstreams
+            .flat_map(|listener| &listener.sites)
+            .flat_map(|site| &site.routes);
+        let targets = routes
+            .flat_map(|route| &route.splits)
+            .flat_map(|split| plan.targets_of(split));
+        targets
+            .map(|target| target.source.datacenter.as_str())
+            .collect()
     }
 
     pub fn accepts(&self, caller: &str, now: Duration) -> bool {
@@ -127,6 +142,10 @@ impl Process {
             listeners.filter(|listener| listener.role == Role::Inbound && !listener.is_draining);
         let mut sites = open.flat_map(|listener| &listener.sites);
         self.has_certificate(now)
-            && sites.any(|site| Policy::new(&site.intentions).of(caller).allows_connection(false))
+            && sites.any(|site| {
+                Policy::new(&site.intentions)
+                    .of(caller)
+                    .allows_connection(false)
+            })
     }
 }

@@ -41,7 +41,12 @@ impl Servers {
             ..AclSettings::default()
         };
         let store = Store::default();
-        Servers { view: store.view(), store, resolver: Resolver::new(settings), last_token: 0 }
+        Servers {
+            view: store.view(),
+            store,
+            resolver: Resolver::new(settings),
+            last_token: 0,
+        }
     }
 
     pub fn rights(&self, caller: &Caller) -> Result<Rights, Denial> {
@@ -49,7 +54,10 @@ impl Servers {
     }
 
     pub fn entries(&self, query: &EntryQuery, rights: &Rights) -> Vec<Arc<EntryRow>> {
-        match self.view.body(&Query::Entries(query.clone().into()), rights) {
+        match self
+            .view
+            .body(&Query::Entries(query.clone().into()), rights)
+        {
             Body::Entries(rows) => rows,
             _ => Vec::new(),
         }
@@ -67,11 +75,17 @@ impl Servers {
         self.apply(Command::Acl(AclCommand::Create(
             AclRow::new(&accessor, Details::Token(details)).into(),
         )));
-        Token { accessor, secret: secret.as_str().into() }
+        Token {
+            accessor,
+            secret: secret.as_str().into(),
+        }
     }
 
     pub fn delete_token(&mut self, token: &Token) {
-        self.apply(Command::Acl(AclCommand::Delete(AclKind::Token, token.accessor.clone())));
+        self.apply(Command::Acl(AclCommand::Delete(
+            AclKind::Token,
+            token.accessor.clone(),
+        )));
     }
 
     /// Without a verdict, it deletes the intention.
@@ -96,7 +110,10 @@ impl Servers {
             "ConnectTimeout": timeout,
             "Failover": { "*": { "Datacenters": [WEST, NORTH] } },
         });
-        self.write(&EntryWrite::Put { json: Secret::new(sent.to_string()), cas: None });
+        self.write(&EntryWrite::Put {
+            json: Secret::new(sent.to_string()),
+            cas: None,
+        });
     }
 
     fn write(&mut self, write: &EntryWrite) {
@@ -109,7 +126,14 @@ impl Servers {
 
     fn apply(&mut self, command: Command) {
         let at = LogIndex(self.store.at().0 + 1);
-        self.store.apply(&Entry { at, stamp: Stamp { wall_ms: 1, ..Stamp::default() }, command });
+        self.store.apply(&Entry {
+            at,
+            stamp: Stamp {
+                wall_ms: 1,
+                ..Stamp::default()
+            },
+            command,
+        });
         self.view = self.store.view();
     }
 }

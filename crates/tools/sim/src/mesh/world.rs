@@ -62,7 +62,10 @@ impl World {
         for service in SERVICES {
             servers.write_resolver(service, 5);
         }
-        let node = Grant::Node { name: "node".to_owned(), datacenter: DATACENTER.to_owned() };
+        let node = Grant::Node {
+            name: "node".to_owned(),
+            datacenter: DATACENTER.to_owned(),
+        };
         World {
             agent_token: servers.create_token(node),
             servers,
@@ -123,17 +126,27 @@ impl World {
     }
 
     fn write(&mut self) {
-        let mut name =
-            || SERVICES.get(self.rng.place(SERVICES.len() + 1)).copied().unwrap_or(WILDCARD);
+        let mut name = || {
+            SERVICES
+                .get(self.rng.place(SERVICES.len() + 1))
+                .copied()
+                .unwrap_or(WILDCARD)
+        };
         let (source, destination) = (name(), name());
         if destination != WILDCARD && self.rng.chance(250) {
-            self.servers.write_resolver(destination, 1 + self.rng.below(9));
+            self.servers
+                .write_resolver(destination, 1 + self.rng.below(9));
             return self.stats.done("write: resolver");
         }
         let allows = [Some(true), Some(true), Some(false), None][self.rng.place(4)];
-        self.note("intention", 0, format_args!("{source} => {destination}: {allows:?}"));
+        self.note(
+            "intention",
+            0,
+            format_args!("{source} => {destination}: {allows:?}"),
+        );
         self.servers.set_intention(source, destination, allows);
-        self.history.write((source, destination), allows, self.now());
+        self.history
+            .write((source, destination), allows, self.now());
         self.stats.done("write: intention");
     }
 
@@ -144,10 +157,14 @@ impl World {
         }
         let proxies = &self.proxies;
         let is_registered = |id: &str| {
-            proxies.iter().any(|proxy| proxy.is_registered && proxy.registration.id == id)
+            proxies
+                .iter()
+                .any(|proxy| proxy.is_registered && proxy.registration.id == id)
         };
         if let Some(agent) = &mut self.agent {
-            agent.roster.prune(&is_registered, self.queue.now().as_secs());
+            agent
+                .roster
+                .prune(&is_registered, self.queue.now().as_secs());
         }
         rules::check_failover(self)?;
         rules::check_ports(self)
@@ -160,7 +177,10 @@ impl Simulated for World {
             self.queue.after(Duration::ZERO, event);
         }
         self.repeat(FAULT_INTERVAL, Event::Fault);
-        while let Some(event) = self.queue.pop().filter(|_| self.queue.now() < self.scale.duration)
+        while let Some(event) = self
+            .queue
+            .pop()
+            .filter(|_| self.queue.now() < self.scale.duration)
         {
             self.handle(event)?;
         }

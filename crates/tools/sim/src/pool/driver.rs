@@ -60,9 +60,16 @@ impl Simulated for World {
 
 fn begin(world: &mut World) {
     // While the only server moves, the pool does not show it, and a newcomer may start a cluster.
-    let servers = world.machines.iter().filter(|host| matches!(host.part, Part::Server { .. }));
-    let moved =
-        FIRST_MOVE + if servers.count() == 1 { nemesis::AWAY.1 + START } else { Duration::ZERO };
+    let servers = world
+        .machines
+        .iter()
+        .filter(|host| matches!(host.part, Part::Server { .. }));
+    let moved = FIRST_MOVE
+        + if servers.count() == 1 {
+            nemesis::AWAY.1 + START
+        } else {
+            Duration::ZERO
+        };
     for machine in 0..world.machines.len() {
         // An empty server joins any cluster that exists, so the first ones come alone.
         let (from, to) = match world.machines[machine].part {
@@ -86,7 +93,9 @@ fn begin(world: &mut World) {
 
 fn run_until(world: &mut World, end: Duration) -> RuleResult {
     while world.queue.now() < end {
-        let Some(event) = world.queue.pop() else { break };
+        let Some(event) = world.queue.pop() else {
+            break;
+        };
         happen(world, event)?;
     }
     Ok(())
@@ -95,7 +104,11 @@ fn run_until(world: &mut World, end: Duration) -> RuleResult {
 fn happen(world: &mut World, event: Event) -> RuleResult {
     match event {
         Event::Start(machine) => process::start(world, machine),
-        Event::Process { machine, epoch, event } => {
+        Event::Process {
+            machine,
+            epoch,
+            event,
+        } => {
             if world.machines[machine].epoch != epoch {
                 return Ok(());
             }

@@ -42,23 +42,43 @@ fn address(machine: &Machine) -> SocketAddr {
 
 fn tags(machine: &Machine) -> Tags {
     let (role, cluster, port) = if machine.is_server() {
-        (agents::ROLE_SERVER, machine.cluster, Some(("port", "8300".to_owned())))
+        (
+            agents::ROLE_SERVER,
+            machine.cluster,
+            Some(("port", "8300".to_owned())),
+        )
     } else {
         (agents::ROLE_CLIENT, machine.own_cluster.tag(), None)
     };
     let cluster = cluster.value().map(|value| (CLUSTER, value));
-    gossip_node::tags(role, machine.number as u128 + 1, port.into_iter().chain(cluster))
+    gossip_node::tags(
+        role,
+        machine.number as u128 + 1,
+        port.into_iter().chain(cluster),
+    )
 }
 
 /// The part of a process that starts. Its name and address are valid.
 pub fn start(world: &mut World, machine: usize) -> Option<Node> {
     let host = &world.machines[machine];
-    let description = Description { name: host.name(), address: address(host), tags: tags(host) };
-    Node::start(description, Duration::ZERO, world.queue.now(), world.rng.seed())
+    let description = Description {
+        name: host.name(),
+        address: address(host),
+        tags: tags(host),
+    };
+    Node::start(
+        description,
+        Duration::ZERO,
+        world.queue.now(),
+        world.rng.seed(),
+    )
 }
 
 fn node(world: &mut World, machine: usize) -> Option<&mut Node> {
-    world.machines[machine].process.as_mut().map(|process| &mut process.node)
+    world.machines[machine]
+        .process
+        .as_mut()
+        .map(|process| &mut process.node)
 }
 
 /// Passes an input to the pool of a process, if one runs.
@@ -69,7 +89,12 @@ pub fn step(world: &mut World, machine: usize, input: GossipInput) -> RuleResult
     match input {
         GossipInput::Packet(from, bytes) => advance(world, machine, Input::Packet { from, bytes }),
         GossipInput::Reply(id, reply) => advance(world, machine, Input::Reply(id, reply)),
-        GossipInput::Request { from: asker, epoch, id, bytes } => {
+        GossipInput::Request {
+            from: asker,
+            epoch,
+            id,
+            bytes,
+        } => {
             let (now, from) = (world.queue.now(), address(&world.machines[asker]));
             let answer =
                 node(world, machine).map(|node| node.answer(now - node.since, from, bytes));
@@ -80,7 +105,14 @@ pub fn step(world: &mut World, machine: usize, input: GossipInput) -> RuleResult
             }
             schedule(world, machine);
             let event = ProcessEvent::Gossip(GossipInput::Reply(id, reply));
-            world.queue.after(DELAY, Event::Process { machine: asker, epoch, event });
+            world.queue.after(
+                DELAY,
+                Event::Process {
+                    machine: asker,
+                    epoch,
+                    event,
+                },
+            );
             Ok(())
         }
     }
@@ -103,12 +135,18 @@ fn advance(world: &mut World, machine: usize, input: Input) -> RuleResult {
 pub fn tick(world: &mut World, machine: usize) -> RuleResult {
     let now = world.queue.now();
     let is_due = node(world, machine).is_some_and(|node| node.begin_tick(now));
-    if is_due { advance(world, machine, Input::Tick) } else { Ok(()) }
+    if is_due {
+        advance(world, machine, Input::Tick)
+    } else {
+        Ok(())
+    }
 }
 
 fn schedule(world: &mut World, machine: usize) {
     let now = world.queue.now();
-    let Some(node) = node(world, machine) else { return };
+    let Some(node) = node(world, machine) else {
+        return;
+    };
     let at = (node.since + node.next_deadline()).max(now);
     if node.schedule_tick(at) {
         world.after(machine, at - now, ProcessEvent::GossipTick);
@@ -117,20 +155,37 @@ fn schedule(world: &mut World, machine: usize) {
 
 fn carry_out(world: &mut World, machine: usize, effect: Effect) {
     let at = |world: &World, to: SocketAddr| {
-        world.machines.iter().position(|host| host.process.is_some() && address(host) == to)
+        world
+            .machines
+            .iter()
+            .position(|host| host.process.is_some() && address(host) == to)
     };
     match effect {
         Effect::SendPacket { to, bytes } => {
             if let Some(to) = at(world, to) {
                 let input = GossipInput::Packet(address(&world.machines[machine]), bytes);
-                world.queue.after(DELAY, Event::Packet { machine: to, input });
+                world
+                    .queue
+                    .after(DELAY, Event::Packet { machine: to, input });
             }
         }
-        Effect::OpenStream { id, to, request: bytes, .. } => match at(world, to) {
+        Effect::OpenStream {
+            id,
+            to,
+            request: bytes,
+            ..
+        } => match at(world, to) {
             Some(to) => {
                 let epoch = world.machines[machine].epoch;
-                let input = GossipInput::Request { from: machine, epoch, id, bytes };
-                world.queue.after(DELAY, Event::Packet { machine: to, input });
+                let input = GossipInput::Request {
+                    from: machine,
+                    epoch,
+                    id,
+                    bytes,
+                };
+                world
+                    .queue
+                    .after(DELAY, Event::Packet { machine: to, input });
             }
             None => {
                 let reply = GossipInput::Reply(id, Err("the connection was refused".to_owned()));
@@ -142,7 +197,10 @@ fn carry_out(world: &mut World, machine: usize, effect: Effect) {
         }
         Effect::Joined(_, result) => {
             let replacement = &mut world.machines[machine].replacement;
-            result.reached.iter().for_each(|name| replacement.joined(name));
+            result
+                .reached
+                .iter()
+                .for_each(|name| replacement.joined(name));
         }
         Effect::Member(..) => update_soon(world, machine),
         Effect::KnowsPool => update_soon(world, machine),
@@ -166,7 +224,9 @@ pub fn join(world: &mut World, machine: usize) -> RuleResult {
     // A server that knows only a foreign one is right to join that one's cluster.
     let is_foreign = world.machines[machine].part == Part::Foreign;
     let is_listed = |host: &&Machine| {
-        host.process.as_ref().is_some_and(|process| !is_foreign || process.node.knows_pool)
+        host.process
+            .as_ref()
+            .is_some_and(|process| !is_foreign || process.node.knows_pool)
     };
     let others: Vec<SocketAddr> = others.filter(is_listed).map(address).collect();
     if others.is_empty() {
@@ -196,14 +256,23 @@ pub fn servers(world: &mut World, machine: usize) -> Arc<BTreeSet<String>> {
 /// The first broken rule.
 pub fn update(world: &mut World, machine: usize) -> RuleResult {
     let now = world.queue.now();
-    let Some(node) = node(world, machine) else { return Ok(()) };
+    let Some(node) = node(world, machine) else {
+        return Ok(());
+    };
     let (members, is_complete, now) = (node.begin_update(), node.knows_pool, now - node.since);
     if world.machines[machine].is_server() {
         let agents = agents::agents(&members, DATACENTER);
-        let pool = Box::new(ReplicaInput::Pool { agents, is_complete });
+        let pool = Box::new(ReplicaInput::Pool {
+            agents,
+            is_complete,
+        });
         return process::happen(world, machine, ProcessEvent::Replica(pool));
     }
-    let Machine { own_cluster, replacement, .. } = &mut world.machines[machine];
+    let Machine {
+        own_cluster,
+        replacement,
+        ..
+    } = &mut world.machines[machine];
     own_cluster.is_joining = !is_complete;
     let before = own_cluster.id();
     replacement.update(now, own_cluster, &members, DATACENTER);

@@ -63,7 +63,11 @@ impl Machine {
     }
 
     pub fn name(&self) -> String {
-        format!("{}{}", if self.is_server() { "server" } else { "agent" }, self.number)
+        format!(
+            "{}{}",
+            if self.is_server() { "server" } else { "agent" },
+            self.number
+        )
     }
 
     pub fn rpc_address(&self) -> String {
@@ -72,7 +76,11 @@ impl Machine {
 
     /// The number in an address that [`Machine::rpc_address`] has returned.
     pub fn number_in(rpc_address: &str) -> Option<usize> {
-        rpc_address.strip_prefix("10.0.0.")?.strip_suffix(":8300")?.parse().ok()
+        rpc_address
+            .strip_prefix("10.0.0.")?
+            .strip_suffix(":8300")?
+            .parse()
+            .ok()
     }
 
     /// Deletes the data.

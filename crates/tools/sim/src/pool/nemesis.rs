@@ -68,7 +68,9 @@ pub fn move_all(world: &mut World) -> Duration {
 
 fn others_run(world: &World, agent: usize) -> bool {
     let is_agent = |at: &usize| world.machines[*at].part == Part::Client;
-    let mut others = (0..world.machines.len()).filter(|at| *at != agent).filter(is_agent);
+    let mut others = (0..world.machines.len())
+        .filter(|at| *at != agent)
+        .filter(is_agent);
     others.all(|at| world.machines[at].process.is_some())
 }
 
@@ -91,7 +93,10 @@ fn wipe_server(world: &mut World, machine: usize) {
 /// True if the cluster has at least three servers that work, and one may lose its data.
 fn may_lose(world: &World) -> bool {
     let now = world.queue.now();
-    let is_settled = world.rules.lost_at.is_none_or(|at| now >= at + REPLACED_AFTER);
+    let is_settled = world
+        .rules
+        .lost_at
+        .is_none_or(|at| now >= at + REPLACED_AFTER);
     is_settled && all_work(world) && process::voters(world) > 2
 }
 

@@ -54,7 +54,9 @@ pub struct Server {
 
 impl std::fmt::Debug for Server {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Server").field("role", &self.role).finish_non_exhaustive()
+        out.debug_struct("Server")
+            .field("role", &self.role)
+            .finish_non_exhaustive()
     }
 }
 
@@ -83,15 +85,24 @@ pub fn start(world: &mut World, machine: usize) -> RuleResult {
     host.boot_count += 1;
     host.replacement = Replacement::default();
     let server = if world.machines[machine].is_server() {
-        Some(start_server(world, machine).map_err(|what| Violation { rule: "it starts", what })?)
+        Some(start_server(world, machine).map_err(|what| Violation {
+            rule: "it starts",
+            what,
+        })?)
     } else {
         None
     };
     let part = world.machines[machine].part;
     world.note("start", machine, format_args!("{part:?}"));
-    let Some(node) = gossip::start(world, machine) else { return Ok(()) };
+    let Some(node) = gossip::start(world, machine) else {
+        return Ok(());
+    };
     let started = world.queue.now();
-    world.machines[machine].process = Some(Box::new(Process { started, node, server }));
+    world.machines[machine].process = Some(Box::new(Process {
+        started,
+        node,
+        server,
+    }));
     if is_new && world.machines[machine].part == Part::Foreign {
         // With data of users, its cluster goes on beside the others.
         let set = Input::Propose(put(RequestId(0), "foreign"));
@@ -99,7 +110,11 @@ pub fn start(world: &mut World, machine: usize) -> RuleResult {
         world.after(machine, JOIN_LATE, ProcessEvent::Join);
     } else if !world.machines[machine].is_lost {
         let is_slow = world.rng.chance(200);
-        let delay = if is_slow { world.rng.between(JOIN, JOIN_SLOW) } else { JOIN };
+        let delay = if is_slow {
+            world.rng.between(JOIN, JOIN_SLOW)
+        } else {
+            JOIN
+        };
         world.after(machine, delay, ProcessEvent::Join);
     }
     world.after(machine, Duration::ZERO, ProcessEvent::GossipTick);
@@ -110,7 +125,10 @@ pub fn start(world: &mut World, machine: usize) -> RuleResult {
 }
 
 fn start_server(world: &mut World, machine: usize) -> Result<Server, String> {
-    let options = WalOptions { salt: world.rng.any(), ..WalOptions::default() };
+    let options = WalOptions {
+        salt: world.rng.any(),
+        ..WalOptions::default()
+    };
     let disk = world.machines[machine].disk.clone();
     let (wal, recovered) = Wal::open(disk.clone(), options).map_err(|error| error.to_string())?;
     let seed = world.rng.any();
@@ -167,7 +185,12 @@ fn config(machine: &Machine, seed: u64) -> ReplicaConfig {
             bootstrap_expect,
             ..Hello::default()
         }),
-        own: Some(Register { node, skip_node_update: false, service: None, checks: Vec::new() }),
+        own: Some(Register {
+            node,
+            skip_node_update: false,
+            service: None,
+            checks: Vec::new(),
+        }),
         first: Some((
             Uuid::from_u128(u128::from(raft_id)),
             crate::server::process::config::first_root(),
@@ -204,7 +227,9 @@ pub fn happen(world: &mut World, machine: usize, event: ProcessEvent) -> RuleRes
             step(world, machine)?;
             let started = started(world, machine);
             let now = world.queue.now() - started;
-            let Some(server) = server(world, machine) else { return Ok(()) };
+            let Some(server) = server(world, machine) else {
+                return Ok(());
+            };
             let wait = server.replica.wait_max(now).max(MESSAGE);
             world.after(machine, wait, ProcessEvent::Step);
             Ok(())
@@ -222,7 +247,10 @@ pub fn happen(world: &mut World, machine: usize, event: ProcessEvent) -> RuleRes
 }
 
 fn started(world: &World, machine: usize) -> Duration {
-    world.machines[machine].process.as_ref().map_or(Duration::ZERO, |process| process.started)
+    world.machines[machine]
+        .process
+        .as_ref()
+        .map_or(Duration::ZERO, |process| process.started)
 }
 
 /// The server that runs on a machine.
@@ -248,13 +276,20 @@ pub fn has_leader(world: &World, machine: usize) -> bool {
 /// The number of voters of the cluster.
 pub fn voters(world: &World) -> usize {
     let own_servers = (0..world.machines.len()).filter(|at| world.machines[*at].is_own_server());
-    let servers = own_servers.filter(|at| leads(world, *at)).filter_map(|at| running(world, at));
-    servers.map(|process| process.replica.members().voters.len()).max().unwrap_or(0)
+    let servers = own_servers
+        .filter(|at| leads(world, *at))
+        .filter_map(|at| running(world, at));
+    servers
+        .map(|process| process.replica.members().voters.len())
+        .max()
+        .unwrap_or(0)
 }
 
 fn step(world: &mut World, machine: usize) -> RuleResult {
     let now = world.queue.now() - started(world, machine);
-    let Some(server) = server(world, machine) else { return Ok(()) };
+    let Some(server) = server(world, machine) else {
+        return Ok(());
+    };
     let inputs = std::mem::take(&mut server.inbox);
     let effects = server.replica.step(now, 1, inputs);
     for effect in effects {
@@ -264,7 +299,9 @@ fn step(world: &mut World, machine: usize) -> RuleResult {
 }
 
 fn carry_out(world: &mut World, machine: usize, effect: Effect) -> RuleResult {
-    let Some(server) = server(world, machine) else { return Ok(()) };
+    let Some(server) = server(world, machine) else {
+        return Ok(());
+    };
     match effect {
         Effect::Append(batch) => {
             let refused = |error: tribune_storage::AppendError| error.to_string();
@@ -272,18 +309,23 @@ fn carry_out(world: &mut World, machine: usize, effect: Effect) -> RuleResult {
                 .wal
                 .append(&batch)
                 .map_err(refused)
-                .map_err(|what| Violation { rule: "the log takes every batch", what })?;
+                .map_err(|what| Violation {
+                    rule: "the log takes every batch",
+                    what,
+                })?;
             input_after(
                 world,
                 machine,
                 SYNC,
-                Input::Log(LogEvent::Appended { is_space_low: false }),
+                Input::Log(LogEvent::Appended {
+                    is_space_low: false,
+                }),
             );
         }
         Effect::Compact { through } => drop(server.wal.compact(through)),
-        Effect::Send(messages) => {
-            messages.into_iter().for_each(|message| send(world, machine, message))
-        }
+        Effect::Send(messages) => messages
+            .into_iter()
+            .for_each(|message| send(world, machine, message)),
         // As in production, only new connections carry it.
         Effect::Introduce(message) => server.introduction = Some(message),
         Effect::Connect(servers) => {
@@ -303,7 +345,10 @@ fn carry_out(world: &mut World, machine: usize, effect: Effect) -> RuleResult {
         Effect::Role(role) => server.role = role,
         // The replica itself writes with the number 0.
         Effect::Reply { request, result } if request.0 > 0 && result.is_ok() => {
-            world.rules.acknowledged.insert(request.0, world.queue.now());
+            world
+                .rules
+                .acknowledged
+                .insert(request.0, world.queue.now());
             world.stats.done("kv:set");
         }
         Effect::Snapshot(order) => {
@@ -318,7 +363,12 @@ fn carry_out(world: &mut World, machine: usize, effect: Effect) -> RuleResult {
         }
         Effect::Stop(Fatal::GivesWay { cluster, .. }) => {
             end(world, machine, "its cluster ends");
-            let World { machines, rng, queue, .. } = world;
+            let World {
+                machines,
+                rng,
+                queue,
+                ..
+            } = world;
             machines[machine].wipe(rng);
             machines[machine].successor = Some(cluster.id);
             if machines[machine].part == Part::Foreign {
@@ -328,7 +378,10 @@ fn carry_out(world: &mut World, machine: usize, effect: Effect) -> RuleResult {
             queue.after(JOIN, Event::Start(machine));
         }
         Effect::Stop(fatal) => {
-            return Err(Violation { rule: "no replica stops by itself", what: fatal.to_string() });
+            return Err(Violation {
+                rule: "no replica stops by itself",
+                what: fatal.to_string(),
+            });
         }
         _ => {}
     }
@@ -347,7 +400,10 @@ fn fetch(
     index: u64,
     term: u64,
 ) -> Option<tribune_replica::RestoredState> {
-    let from = world.machines.iter().find(|host| host.raft_id == from && host.process.is_some())?;
+    let from = world
+        .machines
+        .iter()
+        .find(|host| host.raft_id == from && host.process.is_some())?;
     let part = read_part(&from.disk, index, term, 0, usize::MAX).ok()?;
     let mut disk = world.machines[machine].disk.clone();
     let mut copy = SnapshotDownload::new(index, term, part.file_bytes).ok()?;
@@ -359,10 +415,19 @@ fn fetch(
 /// Sends a message on the connection to a server, if there is one. An address that the core lists
 /// replaces that where the server was found.
 fn send(world: &mut World, from: usize, message: ServerMessage) {
-    let Some(server) = server(world, from) else { return };
-    let address = server.listed.get(&message.to).or_else(|| server.found.get(&message.to));
-    let Some(address) = address.cloned() else { return };
-    let Some(epoch) = server.open.get(&address).copied() else { return };
+    let Some(server) = server(world, from) else {
+        return;
+    };
+    let address = server
+        .listed
+        .get(&message.to)
+        .or_else(|| server.found.get(&message.to));
+    let Some(address) = address.cloned() else {
+        return;
+    };
+    let Some(epoch) = server.open.get(&address).copied() else {
+        return;
+    };
     let to = at(world, &address).filter(|to| {
         world.machines[*to].epoch == epoch && world.machines[*to].raft_id == message.to
     });
@@ -383,7 +448,9 @@ fn at(world: &World, address: &str) -> Option<usize> {
 fn dial(world: &mut World, machine: usize) {
     let pool = gossip::servers(world, machine);
     let own_address = world.machines[machine].rpc_address();
-    let Some(server) = server(world, machine) else { return };
+    let Some(server) = server(world, machine) else {
+        return;
+    };
     if server.introduction.is_none() {
         return;
     }
@@ -391,12 +458,16 @@ fn dial(world: &mut World, machine: usize) {
     let listed: Vec<String> = server.listed.values().cloned().collect();
     let in_pool = pool.iter().filter(|address| **address != own_address);
     for address in listed.iter().chain(in_pool) {
-        let Some(to) = at(world, address).filter(|to| *to != machine) else { continue };
+        let Some(to) = at(world, address).filter(|to| *to != machine) else {
+            continue;
+        };
         let (epoch, raft_id) = (world.machines[to].epoch, world.machines[to].raft_id);
         if running(world, to).is_none_or(|other| other.introduction.is_none()) {
             continue;
         }
-        let Some(server) = self::server(world, machine) else { return };
+        let Some(server) = self::server(world, machine) else {
+            return;
+        };
         if server.found.get(&raft_id) != Some(address) && pool.contains(address) {
             server.found.insert(raft_id, address.clone());
         }
@@ -420,9 +491,18 @@ pub fn write(world: &mut World, agent: usize) {
     if world.machines[agent].process.is_none() {
         return;
     }
-    let servers: Vec<_> = world.machines[agent].own_cluster.servers.iter().copied().collect();
-    let Some(address) = world.rng.pick(&servers).map(ToString::to_string) else { return };
-    let Some(to) = at(world, &address) else { return };
+    let servers: Vec<_> = world.machines[agent]
+        .own_cluster
+        .servers
+        .iter()
+        .copied()
+        .collect();
+    let Some(address) = world.rng.pick(&servers).map(ToString::to_string) else {
+        return;
+    };
+    let Some(to) = at(world, &address) else {
+        return;
+    };
     // A connection begins with the question for the cluster.
     let cluster = running(world, to).map(|process| process.replica.view().system().cluster_id);
     if !cluster.is_some_and(|cluster| world.machines[agent].own_cluster.may_use(cluster)) {
@@ -435,7 +515,16 @@ pub fn write(world: &mut World, agent: usize) {
 }
 
 fn put(request: RequestId, key: &str) -> Proposal {
-    let set = KvSet { key: Key::from(key), value: b"v".to_vec().into(), flags: 0 };
+    let set = KvSet {
+        key: Key::from(key),
+        value: b"v".to_vec().into(),
+        flags: 0,
+    };
     let command = Command::Kv(KvCommand::Set(set));
-    Proposal { request, command, write: Source::Http.into(), origin: None }
+    Proposal {
+        request,
+        command,
+        write: Source::Http.into(),
+        origin: None,
+    }
 }

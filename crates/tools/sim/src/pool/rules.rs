@@ -38,7 +38,9 @@ pub fn check(world: &mut World, machine: usize) -> RuleResult {
     let host = &world.machines[machine];
     // One that is lost finds the others soon.
     let is_own = host.is_own_server() && !host.is_lost;
-    let Some(server) = process::server(world, machine) else { return Ok(()) };
+    let Some(server) = process::server(world, machine) else {
+        return Ok(());
+    };
     let view = server.replica.view();
     let (cluster, members) = (view.system().cluster_id, server.replica.members().clone());
     if !is_own || cluster.is_nil() {
@@ -48,7 +50,10 @@ pub fn check(world: &mut World, machine: usize) -> RuleResult {
     hold("there is one cluster", known == cluster, || {
         format!("server {machine} belongs to {cluster}, and the others to {known}")
     })?;
-    let mut foreign = world.machines.iter().filter(|host| host.part == Part::Foreign);
+    let mut foreign = world
+        .machines
+        .iter()
+        .filter(|host| host.part == Part::Foreign);
     hold(
         "no member is of another cluster",
         !foreign.any(|host| members.contains(host.raft_id)),
@@ -62,15 +67,24 @@ pub fn check(world: &mut World, machine: usize) -> RuleResult {
 /// If it does.
 pub fn uses_own_servers(world: &World, agent: usize) -> RuleResult {
     let own_cluster = &world.machines[agent].own_cluster;
-    let servers = world.machines.iter().filter(|other| other.part == Part::Foreign);
-    let is_used =
-        |address: String| own_cluster.servers.iter().any(|used| used.to_string() == address);
+    let servers = world
+        .machines
+        .iter()
+        .filter(|other| other.part == Part::Foreign);
+    let is_used = |address: String| {
+        own_cluster
+            .servers
+            .iter()
+            .any(|used| used.to_string() == address)
+    };
     let mut used = servers.filter(|other| is_used(other.rpc_address()));
     // Without any other cluster in its pool, it takes this one.
     let knows_cluster = world.rules.cluster.is_some();
-    hold("an agent uses its own cluster", !knows_cluster || used.next().is_none(), || {
-        format!("agent {agent} uses a server of another one: {own_cluster:?}")
-    })
+    hold(
+        "an agent uses its own cluster",
+        !knows_cluster || used.next().is_none(),
+        || format!("agent {agent} uses a server of another one: {own_cluster:?}"),
+    )
 }
 
 /// All servers have a leader, and the state has every acknowledged write.
@@ -80,22 +94,38 @@ pub fn uses_own_servers(world: &World, agent: usize) -> RuleResult {
 pub fn works(world: &mut World) -> RuleResult {
     for machine in 0..world.machines.len() {
         let (host, now) = (&world.machines[machine], world.queue.now());
-        let runs =
-            host.process.as_ref().is_some_and(|process| now >= process.started + WORKS_AFTER);
+        let runs = host
+            .process
+            .as_ref()
+            .is_some_and(|process| now >= process.started + WORKS_AFTER);
         if !host.is_own_server() || !runs {
             continue;
         }
         let works = process::has_leader(world, machine);
-        let Some(server) = process::server(world, machine) else { continue };
+        let Some(server) = process::server(world, machine) else {
+            continue;
+        };
         let (role, why) = (server.role, server.no_leader.clone());
-        hold("every server has a leader", works, || format!("server {machine}: {role:?}: {why}"))?;
-        let view = server.replica.view().clone();
-        let has = |number: &u64| view.kv().get(&Key::from(number.to_string().as_str())).is_some();
-        let is_due = |at: &Duration| role.is_leader || now >= *at + FOLLOWS_WITHIN;
-        let lost = world.rules.acknowledged.iter().find(|(number, at)| is_due(at) && !has(number));
-        hold("acknowledged writes are in the cluster", lost.is_none(), || {
-            format!("server {machine} lacks {lost:?}")
+        hold("every server has a leader", works, || {
+            format!("server {machine}: {role:?}: {why}")
         })?;
+        let view = server.replica.view().clone();
+        let has = |number: &u64| {
+            view.kv()
+                .get(&Key::from(number.to_string().as_str()))
+                .is_some()
+        };
+        let is_due = |at: &Duration| role.is_leader || now >= *at + FOLLOWS_WITHIN;
+        let lost = world
+            .rules
+            .acknowledged
+            .iter()
+            .find(|(number, at)| is_due(at) && !has(number));
+        hold(
+            "acknowledged writes are in the cluster",
+            lost.is_none(),
+            || format!("server {machine} lacks {lost:?}"),
+        )?;
     }
     Ok(())
 }
@@ -109,14 +139,18 @@ pub fn waits(world: &mut World) -> RuleResult {
         if !world.machines[machine].is_own_server() || world.rules.survivor.is_none() {
             continue;
         }
-        let Some(server) = process::server(world, machine) else { continue };
+        let Some(server) = process::server(world, machine) else {
+            continue;
+        };
         let (leader, why) = (server.role.leader, server.no_leader.clone());
         hold("servers wait for the operator", leader == 0, || {
             format!("server {machine} follows {leader}")
         })?;
-        hold("a server names the way out", why.contains("`tribune recover`"), || {
-            format!("server {machine} says {why:?}")
-        })?;
+        hold(
+            "a server names the way out",
+            why.contains("`tribune recover`"),
+            || format!("server {machine} says {why:?}"),
+        )?;
     }
     Ok(())
 }

@@ -41,8 +41,11 @@ impl Setup {
             _ if begins_alone => 0,
             _ => all,
         };
-        let mut parts: Vec<Part> =
-            (0..servers).map(|number| Part::Server { expected: expected(number) }).collect();
+        let mut parts: Vec<Part> = (0..servers)
+            .map(|number| Part::Server {
+                expected: expected(number),
+            })
+            .collect();
         for _ in 0..rng.place(3) {
             let expected = rng.pick(&[0, 1, all]).copied().unwrap_or(0);
             parts.push(Part::Newcomer { expected });

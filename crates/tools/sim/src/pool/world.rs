@@ -19,7 +19,11 @@ pub enum Event {
     /// A machine starts its process.
     Start(usize),
     /// An event of a process with this epoch. It is ignored after that process has ended.
-    Process { machine: usize, epoch: u64, event: ProcessEvent },
+    Process {
+        machine: usize,
+        epoch: u64,
+        event: ProcessEvent,
+    },
     /// An input for the pool of any process that runs then.
     Packet { machine: usize, input: GossipInput },
     /// The next fault.
@@ -83,12 +87,20 @@ impl World {
     }
 
     pub fn note(&mut self, what: &'static str, machine: usize, text: std::fmt::Arguments<'_>) {
-        self.trace.note(self.queue.now(), what, machine as u64, text);
+        self.trace
+            .note(self.queue.now(), what, machine as u64, text);
     }
 
     /// Schedules an event of the current process of a machine.
     pub fn after(&mut self, machine: usize, delay: Duration, event: ProcessEvent) {
         let epoch = self.machines[machine].epoch;
-        self.queue.after(delay, Event::Process { machine, epoch, event });
+        self.queue.after(
+            delay,
+            Event::Process {
+                machine,
+                epoch,
+                event,
+            },
+        );
     }
 }

@@ -59,19 +59,29 @@ pub struct Options {
 
 fn world_named(name: &str) -> Result<WorldName, String> {
     WorldName::named(name).ok_or_else(|| {
-        format!("there is no world {name:?}; there are {}", WORLDS.map(WorldName::name).join(", "))
+        format!(
+            "there is no world {name:?}; there are {}",
+            WORLDS.map(WorldName::name).join(", ")
+        )
     })
 }
 
 impl Options {
     /// The selected kinds of world.
     fn worlds(&self) -> Vec<WorldName> {
-        WORLDS.into_iter().filter(|world| self.world.is_none_or(|asked| asked == *world)).collect()
+        WORLDS
+            .into_iter()
+            .filter(|world| self.world.is_none_or(|asked| asked == *world))
+            .collect()
     }
 
     /// The number of worlds, hours and operations for one kind of world.
     fn workload(&self, world: WorldName) -> Result<Workload> {
-        let usual = if self.short { world.workload().shortened() } else { world.workload() };
+        let usual = if self.short {
+            world.workload().shortened()
+        } else {
+            world.workload()
+        };
         Ok(Workload {
             worlds: self.seeds.unwrap_or(usual.worlds),
             duration: match self.hours {
@@ -142,12 +152,17 @@ fn one(options: &Options) -> Result<bool> {
 
 /// Runs one world and prints its events.
 fn trace(options: &Options, from: Duration) -> Result<bool> {
-    let world = options.world.context("a trace is of one world: name it with --world")?;
+    let world = options
+        .world
+        .context("a trace is of one world: name it with --world")?;
     let scale = options.workload(world)?.scale();
     let finished = run(world, options.seed, scale, Some(from));
     let failed = u64::from(finished.violation.is_some());
     if let Some((at, violation)) = &finished.violation {
-        println!("at {at:?} the rule {:?} broke: {}", violation.rule, violation.what);
+        println!(
+            "at {at:?} the rule {:?} broke: {}",
+            violation.rule, violation.what
+        );
     }
     print!("{}", report::summary(world, &finished.stats, failed));
     println!("trace {:016x}", finished.trace);

@@ -55,9 +55,15 @@ impl Part {
         let finished = self.passed + self.failed.len() as u64;
         let running = self.to - self.from - finished;
         if finished == 0 {
-            return (scale.duration.mul_f64(running as f64), scale.operations * running);
+            return (
+                scale.duration.mul_f64(running as f64),
+                scale.operations * running,
+            );
         }
-        let duration = self.stats.simulated.mul_f64(running as f64 / finished as f64);
+        let duration = self
+            .stats
+            .simulated
+            .mul_f64(running as f64 / finished as f64);
         (duration, self.stats.acknowledged() * running / finished)
     }
 
@@ -96,12 +102,20 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
     let scale = workload.scale();
     let mut all = Part::default();
     if let Some(path) = &options.resume {
-        for part in parts(path)?.iter().filter(|part| part.world == world.name()) {
+        for part in parts(path)?
+            .iter()
+            .filter(|part| part.world == world.name())
+        {
             all.add(part);
         }
     }
     let from = all.to.max(options.seed);
-    let mut part = Part { world: world.name().to_owned(), from, to: from, ..Part::default() };
+    let mut part = Part {
+        world: world.name().to_owned(),
+        from,
+        to: from,
+        ..Part::default()
+    };
     let (known, done) = stories(options, world, scale);
     // If the running worlds fall short of the estimate, the last one to finish starts another.
     let enough = |part: &Part| {
@@ -126,7 +140,9 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
     };
     run_all(next, |seed| {
         let earlier = done.iter().find(|finished| finished.seed == seed);
-        earlier.cloned().unwrap_or_else(|| run(world, seed, scale, None))
+        earlier
+            .cloned()
+            .unwrap_or_else(|| run(world, seed, scale, None))
     });
     part.real_seconds = started.elapsed().as_secs();
     if let Some(path) = &options.resume {
@@ -153,8 +169,9 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
 /// the worlds of this scale, which need not run again.
 fn stories(options: &Options, world: WorldName, scale: Scale) -> (Part, Vec<WorldResult>) {
     let (mut part, mut of_scale) = (Part::default(), Vec::new());
-    let mut stories =
-        seeds::stories().into_iter().filter(|story| story.world == world && !options.short);
+    let mut stories = seeds::stories()
+        .into_iter()
+        .filter(|story| story.world == world && !options.short);
     let next = |finished: Option<(FailedSeed, WorldResult)>| {
         if let Some((story, finished)) = finished {
             if finished.violation.is_some() {

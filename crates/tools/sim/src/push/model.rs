@@ -86,7 +86,11 @@ impl Rollout {
 
 impl Model {
     pub fn new() -> Model {
-        Model { states: vec![Keys::new()], held_at: vec![BTreeSet::new()], ..Model::default() }
+        Model {
+            states: vec![Keys::new()],
+            held_at: vec![BTreeSet::new()],
+            ..Model::default()
+        }
     }
 
     pub fn newest(&self) -> Index {
@@ -98,8 +102,12 @@ impl Model {
     }
 
     pub fn values(&self, target: &KeyOrPrefix, index: Index) -> Values {
-        let keys = self.state(index).iter().filter(|(key, _)| target.has(&key.0));
-        keys.map(|(key, (value, _))| (key.clone(), *value)).collect()
+        let keys = self
+            .state(index)
+            .iter()
+            .filter(|(key, _)| target.has(&key.0));
+        keys.map(|(key, (value, _))| (key.clone(), *value))
+            .collect()
     }
 
     /// True if an undo to this index leaves a key alone because of its lock.
@@ -114,7 +122,10 @@ impl Model {
     /// The files that a version stands for.
     pub fn files(&self, target: &KeyOrPrefix, version: &KeysVersion) -> Values {
         let mut files = self.values(target, Index(version.index));
-        let edits = version.pushes.iter().flat_map(|id| &self.rollout(Index(*id)).edits);
+        let edits = version
+            .pushes
+            .iter()
+            .flat_map(|id| &self.rollout(Index(*id)).edits);
         for (key, value) in edits.filter(|(key, _)| target.has(&key.0)) {
             files.remove(key);
             files.extend(value.map(|value| (key.clone(), value)));
@@ -139,7 +150,8 @@ impl Model {
             Command::Push(command) => self.push(wall_ms, command, is_done),
             // The backup has no keys.
             Command::Backup(BackupCommand::Finish {
-                scope: RestoreScope::Keys(prefix), ..
+                scope: RestoreScope::Keys(prefix),
+                ..
             }) if is_done => {
                 let keys = self.keys.keys().filter(|key| key.0.starts_with(&prefix.0));
                 let free = Vec::from_iter(keys.filter(|key| !self.held.contains(key)).cloned());
@@ -150,9 +162,15 @@ impl Model {
         };
         self.states.push(self.keys.clone());
         self.held_at.push(self.held.clone());
-        hold("refusal", if is_done { may_succeed } else { may_refuse || is_excused }, || {
-            format!("{outcome:?} for {command:?}")
-        })
+        hold(
+            "refusal",
+            if is_done {
+                may_succeed
+            } else {
+                may_refuse || is_excused
+            },
+            || format!("{outcome:?} for {command:?}"),
+        )
     }
 
     fn set(&mut self, key: &Key, value: Option<u64>) {
@@ -160,7 +178,8 @@ impl Model {
         if self.keys.get(key).map(|(value, _)| *value) != value {
             self.keys.remove(key);
             self.held.retain(|held| held != key || value.is_some());
-            self.keys.extend(value.map(|value| (key.clone(), (value, index))));
+            self.keys
+                .extend(value.map(|value| (key.clone(), (value, index))));
             self.past.add_change(key, index);
         }
     }
@@ -168,7 +187,9 @@ impl Model {
     /// The operator sends `Cas` only to make a transaction fail.
     fn write<'a>(&mut self, commands: impl IntoIterator<Item = &'a KvCommand>) -> Allowed {
         let commands = Vec::from_iter(commands);
-        let fails = commands.iter().any(|command| matches!(command, KvCommand::Cas(..)));
+        let fails = commands
+            .iter()
+            .any(|command| matches!(command, KvCommand::Cas(..)));
         for command in commands.into_iter().filter(|_| !fails) {
             match command {
                 KvCommand::Set(set) => self.set(&set.key, Some(number(&set.value, set.flags))),
@@ -182,7 +203,9 @@ impl Model {
                 }
                 KvCommand::DeleteTree(prefix) => {
                     let keys = self.keys.keys().filter(|key| key.0.starts_with(&prefix.0));
-                    Vec::from_iter(keys.cloned()).iter().for_each(|key| self.set(key, None));
+                    Vec::from_iter(keys.cloned())
+                        .iter()
+                        .for_each(|key| self.set(key, None));
                 }
                 other => self.set(other.key(), None),
             }
@@ -197,7 +220,9 @@ impl Model {
         (index, cas): (Option<Index>, Option<Index>),
         is_done: bool,
     ) -> Allowed {
-        let Some(index) = index.or(self.past.before_last(target)) else { return (false, true) };
+        let Some(index) = index.or(self.past.before_last(target)) else {
+            return (false, true);
+        };
         let is_newer = |key: &Key| cas.is_some_and(|cas| self.past.last_change(key) > cas);
         let keys = Vec::from_iter(self.past.keys(target).cloned());
         let may_refuse = keys.iter().any(is_newer) || !self.past.must_answer(target, index);
@@ -207,17 +232,22 @@ impl Model {
             |key: &Key| self.keys.contains_key(key) || self.past.last_change(key) > index;
         let may_succeed = !keys.iter().any(|key| is_newer(key) && is_known(key));
         let old = self.values(target, index);
-        let (spared, free): (Vec<_>, Vec<_>) =
-            keys.iter().partition(|key| self.is_spared(target, key, index));
+        let (spared, free): (Vec<_>, Vec<_>) = keys
+            .iter()
+            .partition(|key| self.is_spared(target, key, index));
         let differs = |key: &Key| old.get(key) != self.keys.get(key).map(|(value, _)| value);
         let is_of_lock = !target.is_prefix && spared.into_iter().any(differs);
-        free.iter().filter(|_| is_done).for_each(|key| self.set(key, old.get(*key).copied()));
+        free.iter()
+            .filter(|_| is_done)
+            .for_each(|key| self.set(key, old.get(*key).copied()));
         (may_succeed && !is_of_lock, may_refuse || is_of_lock)
     }
 
     fn push(&mut self, wall_ms: u64, command: &PushCommand, is_done: bool) -> Allowed {
         match command {
-            PushCommand::Part { id, offset, edits, .. } => {
+            PushCommand::Part {
+                id, offset, edits, ..
+            } => {
                 let (first_ms, all) = self.parts.entry(*id).or_insert((wall_ms, Vec::new()));
                 if *offset == all.len() as u64 {
                     all.extend_from_slice(edits);
@@ -225,8 +255,21 @@ impl Model {
                 let has_gap = *offset > all.len() as u64;
                 (!has_gap, has_gap || wall_ms - *first_ms > PAUSE_MS_MAX)
             }
-            PushCommand::Finish { id, prefix, staged, edits, plan }
-            | PushCommand::FinishIf { id, prefix, staged, edits, plan, .. } => {
+            PushCommand::Finish {
+                id,
+                prefix,
+                staged,
+                edits,
+                plan,
+            }
+            | PushCommand::FinishIf {
+                id,
+                prefix,
+                staged,
+                edits,
+                plan,
+                ..
+            } => {
                 let (first_ms, mut all) = self.parts.remove(id).unwrap_or((wall_ms, Vec::new()));
                 let is_whole = all.len() as u64 == *staged;
                 all.extend_from_slice(edits);
@@ -234,14 +277,20 @@ impl Model {
                 (is_right, !is_right || wall_ms - first_ms > PAUSE_MS_MAX)
             }
             PushCommand::Pass { id, step } => {
-                if self.running.get(id).is_some_and(|it| it.begun.len() as u64 == *step) {
+                if self
+                    .running
+                    .get(id)
+                    .is_some_and(|it| it.begun.len() as u64 == *step)
+                {
                     self.pass(*id);
                 }
                 (true, false)
             }
             PushCommand::Stop { prefix, id, .. } => {
                 let mut all = self.running.iter().filter(|(_, it)| it.prefix == *prefix);
-                let found = all.find(|(own, _)| id.is_none_or(|id| id == **own)).map(|it| *it.0);
+                let found = all
+                    .find(|(own, _)| id.is_none_or(|id| id == **own))
+                    .map(|it| *it.0);
                 found.into_iter().for_each(|id| self.stop(id));
                 (found.is_some(), found.is_none())
             }
@@ -258,14 +307,25 @@ impl Model {
         is_done: bool,
     ) -> bool {
         let (mut edits, mut is_free) = (Edits::new(), true);
-        for Edit { row, is_delete, expected } in all {
-            let (old, new) = (self.keys.get(&row.key_owned()), (!is_delete).then(|| value_of(row)));
+        for Edit {
+            row,
+            is_delete,
+            expected,
+        } in all
+        {
+            let (old, new) = (
+                self.keys.get(&row.key_owned()),
+                (!is_delete).then(|| value_of(row)),
+            );
             is_free &= expected.is_none_or(|index| index == old.map_or(Index(0), |old| old.1));
             edits.extend((old.map(|old| old.0) != new).then(|| (row.key_owned(), new)));
         }
         edits.retain(|key, _| !self.held.contains(key));
         let Some(plan) = plan.filter(|_| !edits.is_empty()).cloned() else {
-            edits.iter().filter(|_| is_done).for_each(|(key, value)| self.set(key, *value));
+            edits
+                .iter()
+                .filter(|_| is_done)
+                .for_each(|(key, value)| self.set(key, *value));
             return is_free;
         };
 
@@ -274,7 +334,14 @@ impl Model {
             let prefix = prefix.clone();
             self.running.insert(
                 id,
-                Rollout { prefix, plan, edits, begun: vec![id], ended_at: Index(0), critical },
+                Rollout {
+                    prefix,
+                    plan,
+                    edits,
+                    begun: vec![id],
+                    ended_at: Index(0),
+                    critical,
+                },
             );
         }
         is_free
@@ -290,7 +357,10 @@ impl Model {
         }
         rollout.begun.push(Index(self.states.len() as u64));
         if rollout.written().is_some() {
-            rollout.edits.iter().for_each(|(key, value)| self.set(key, *value));
+            rollout
+                .edits
+                .iter()
+                .for_each(|(key, value)| self.set(key, *value));
         }
         self.running.insert(id, rollout);
     }
@@ -310,9 +380,18 @@ impl Model {
 
     fn end(&mut self, id: Index, ending: Ending) {
         let ended_at = Index(self.states.len() as u64);
-        self.ended.extend(
-            self.running.remove(&id).map(|rollout| (id, (Rollout { ended_at, ..rollout }, ending))),
-        );
+        self.ended.extend(self.running.remove(&id).map(|rollout| {
+            (
+                id,
+                (
+                    Rollout {
+                        ended_at,
+                        ..rollout
+                    },
+                    ending,
+                ),
+            )
+        }));
     }
 }
 
@@ -329,11 +408,17 @@ pub fn overlap(one: &Key, other: &Key) -> bool {
 
 /// Two neighbouring numbers differ only in the flags.
 pub fn kv_set(key: Key, number: u64) -> KvSet {
-    KvSet { key, value: (number / 2).to_string().into(), flags: number % 2 }
+    KvSet {
+        key,
+        value: (number / 2).to_string().into(),
+        flags: number % 2,
+    }
 }
 
 fn number(value: &[u8], flags: u64) -> u64 {
-    String::from_utf8_lossy(value).parse().map_or(u64::MAX, |half: u64| half * 2 + flags)
+    String::from_utf8_lossy(value)
+        .parse()
+        .map_or(u64::MAX, |half: u64| half * 2 + flags)
 }
 
 pub fn value_of(row: &KvRow) -> u64 {
@@ -341,5 +426,7 @@ pub fn value_of(row: &KvRow) -> u64 {
 }
 
 pub fn values_of(rows: &[Arc<KvRow>]) -> Values {
-    rows.iter().map(|row| (row.key_owned(), value_of(row))).collect()
+    rows.iter()
+        .map(|row| (row.key_owned(), value_of(row)))
+        .collect()
 }

@@ -74,15 +74,28 @@ impl Node {
     }
 
     pub fn start(&mut self) {
-        let updater = Updater::new("folder".into(), self.target.key.to_string(), self.has_staging);
+        let updater = Updater::new(
+            "folder".into(),
+            self.target.key.to_string(),
+            self.has_staging,
+        );
         let (status, report_at) = (updater.status().clone(), Duration::ZERO);
-        let new = Process { updater, input: None, step: None, retry_at: None, status, report_at };
+        let new = Process {
+            updater,
+            input: None,
+            step: None,
+            retry_at: None,
+            status,
+            report_at,
+        };
         self.process.get_or_insert(new);
     }
 
     /// True if an update was under way.
     pub fn crash(&mut self, rng: &mut Rng) -> bool {
-        let Some(Process { step, input, .. }) = self.process.take() else { return false };
+        let Some(Process { step, input, .. }) = self.process.take() else {
+            return false;
+        };
         if let (Some(Step::Rename), Some(input)) = (step, input) {
             rename_some(&mut self.files, &input.files, rng);
         }
@@ -96,15 +109,24 @@ impl Node {
     }
 
     pub fn report_again(&mut self) {
-        self.process.iter_mut().for_each(|process| process.report_at = Duration::ZERO);
+        self.process
+            .iter_mut()
+            .for_each(|process| process.report_at = Duration::ZERO);
     }
 
     /// The report, if one is due.
     pub fn report(&mut self, now: Duration) -> Option<NodeReport> {
-        let process = self.process.as_mut().filter(|process| now >= process.report_at)?;
+        let process = self
+            .process
+            .as_mut()
+            .filter(|process| now >= process.report_at)?;
         process.report_at = now + REPORT_INTERVAL;
         let syncs = vec![process.status.clone()];
-        Some(NodeReport { node: self.name.clone(), syncs, listeners: Vec::new() })
+        Some(NodeReport {
+            node: self.name.clone(),
+            syncs,
+            listeners: Vec::new(),
+        })
     }
 
     /// Does one read, or one step of an update.
@@ -115,7 +137,9 @@ impl Node {
         rng: &mut Rng,
         stats: &mut Stats,
     ) -> RuleResult {
-        let Some(mut process) = self.process.take() else { return Ok(()) };
+        let Some(mut process) = self.process.take() else {
+            return Ok(());
+        };
         if let Some(step) = process.step {
             self.do_step(now, &mut process, step, rng);
             self.check_status(&log.model, process.updater.status())?;
@@ -129,9 +153,16 @@ impl Node {
             }
         }
         self.process = Some(process);
-        self.lost.retain(|id| log.model.ended.get(id).is_none_or(|it| it.1 == Ending::Done));
+        self.lost.retain(|id| {
+            log.model
+                .ended
+                .get(id)
+                .is_none_or(|it| it.1 == Ending::Done)
+        });
         let done = self.lost.iter().find(|id| log.model.ended.contains_key(id));
-        hold("no way back", done.is_none(), || format!("{} has lost {done:?}", self.name))
+        hold("no way back", done.is_none(), || {
+            format!("{} has lost {done:?}", self.name)
+        })
     }
 
     /// False unless one of the two indexes has changed: a blocking query shows nothing else.
@@ -152,19 +183,32 @@ impl Node {
         let (index, rows) = log.read_at(keys_at, query::kv_list(prefix.clone()))?;
         let steps = query::node_steps(prefix.clone(), self.name.clone());
         let (steps_index, steps) = log.read_at(steps_at, steps)?;
-        let Some((version, rows)) = steps.apply(index, &rows) else { return Ok(false) };
+        let Some((version, rows)) = steps.apply(index, &rows) else {
+            return Ok(false);
+        };
         let files = values_of(&rows);
         let selects = |id: &u64| model.rollout(Index(*id)).has_selected(&self.name, steps_at);
         let is_right = files == model.files(&self.target, &version);
-        hold("selection", version.pushes.iter().all(selects) && is_right, || {
-            format!("{} got {files:?} as {version:?} at {positions:?}", self.name)
-        })?;
+        hold(
+            "selection",
+            version.pushes.iter().all(selects) && is_right,
+            || {
+                format!(
+                    "{} got {files:?} as {version:?} at {positions:?}",
+                    self.name
+                )
+            },
+        )?;
         if let Some(last) = last {
             if (last.version.index, last.steps_index) == (version.index, steps_index) {
                 return Ok(false);
             }
             let [old_keys_at, old_steps_at] = last.positions;
-            let gone = last.version.pushes.iter().filter(|id| !version.pushes.contains(id));
+            let gone = last
+                .version
+                .pushes
+                .iter()
+                .filter(|id| !version.pushes.contains(id));
             self.lost.extend(gone.map(|id| Index(*id)).filter(|id| {
                 let (rollout, old) = (model.rollout(*id), model.state(old_keys_at));
                 let mut between = old_keys_at.min(keys_at).0..=old_keys_at.max(keys_at).0;
@@ -173,12 +217,19 @@ impl Node {
                 !has_write && !is_written && steps_at >= old_steps_at
             }));
         }
-        *last = Some(Input { version, steps_index, files, positions });
+        *last = Some(Input {
+            version,
+            steps_index,
+            files,
+            positions,
+        });
         Ok(true)
     }
 
     fn do_step(&mut self, now: Duration, process: &mut Process, step: Step, rng: &mut Rng) {
-        let Some(Input { version, files, .. }) = &process.input else { return };
+        let Some(Input { version, files, .. }) = &process.input else {
+            return;
+        };
         let (fails, differs) = (self.failing_step == Some(step), self.files != *files);
         match step {
             Step::Stage => self.has_staging |= differs && !fails,
@@ -207,19 +258,31 @@ impl Node {
 
     /// The files and the program have the version that the status names.
     fn check_status(&self, model: &Model, status: &SyncStatus) -> RuleResult {
-        let Some(version) = &status.applied else { return Ok(()) };
+        let Some(version) = &status.applied else {
+            return Ok(());
+        };
         let truth = model.files(&self.target, version);
         let is_true = self.files == truth && self.loaded == truth && status.hash == hash(&truth);
         hold("report", is_true, || {
-            format!("{} says {status:?}, has {:?}, uses {:?}", self.name, self.files, self.loaded)
+            format!(
+                "{} says {status:?}, has {:?}, uses {:?}",
+                self.name, self.files, self.loaded
+            )
         })
     }
 
     pub fn check_end(&self, model: &Model) -> RuleResult {
         let truth = model.values(&self.target, model.newest());
-        hold("catch up", self.files == truth && self.loaded == truth, || {
-            format!("{} has {:?} and uses {:?} for {truth:?}", self.name, self.files, self.loaded)
-        })
+        hold(
+            "catch up",
+            self.files == truth && self.loaded == truth,
+            || {
+                format!(
+                    "{} has {:?} and uses {:?} for {truth:?}",
+                    self.name, self.files, self.loaded
+                )
+            },
+        )
     }
 }
 

@@ -41,7 +41,10 @@ impl Operator {
         rng: &mut Rng,
     ) -> Option<(&'static str, Command)> {
         let target = any_target(rng);
-        let mut busy = model.running.values().flat_map(|rollout| rollout.edits.keys());
+        let mut busy = model
+            .running
+            .values()
+            .flat_map(|rollout| rollout.edits.keys());
         if busy.any(|key| target.has(&key.0)) && !rng.chance(15) {
             return None;
         }
@@ -51,8 +54,14 @@ impl Operator {
                 // The value is new, so that the history has each change of a lock.
                 let set = kv_set(keys.swap_remove(rng.place(keys.len())), any_new_value(rng));
                 match model.held.contains(&set.key) {
-                    true => ("release", Command::Kv(KvCommand::Unlock(set, SESSION.to_string()))),
-                    false => ("lock", Command::Kv(KvCommand::Lock(set, SESSION.to_string()))),
+                    true => (
+                        "release",
+                        Command::Kv(KvCommand::Unlock(set, SESSION.to_string())),
+                    ),
+                    false => (
+                        "lock",
+                        Command::Kv(KvCommand::Lock(set, SESSION.to_string())),
+                    ),
                 }
             }
             20..450 => ("write", Command::Kv(any_write(&target, &keys, rng))),
@@ -60,13 +69,19 @@ impl Operator {
                 let mut writes = Vec::from_iter((0..3).map(|_| any_write(&target, &keys, rng)));
                 let wrong_cas = KvCommand::Cas(kv_set(keys.pop()?, 0), Index(u64::MAX));
                 writes.extend(rng.chance(100).then_some(wrong_cas));
-                let ops = writes.into_iter().map(|it| TxnOp::Kv(KvOp::Write(it))).collect();
+                let ops = writes
+                    .into_iter()
+                    .map(|it| TxnOp::Kv(KvOp::Write(it)))
+                    .collect();
                 ("transaction", Command::Txn(TxnCommand { ops }))
             }
             600..750 => {
                 let [index, cas] =
                     [700, 300].map(|it| rng.chance(it).then(|| any_index(model, rng)));
-                ("undo", Command::History(HistoryCommand::Undo { target, index, cas }))
+                (
+                    "undo",
+                    Command::History(HistoryCommand::Undo { target, index, cas }),
+                )
             }
             750..755 => ("purge", Command::History(HistoryCommand::Purge(target))),
             755..770 => {
@@ -74,19 +89,29 @@ impl Operator {
                 ("change of limits", Command::History(limit))
             }
             770..790 => {
-                let reap = SystemCommand::ReapOldest { through: model.newest(), most: 2 };
+                let reap = SystemCommand::ReapOldest {
+                    through: model.newest(),
+                    most: 2,
+                };
                 ("removal of tombstones", Command::System(reap))
             }
             800..805 => {
                 let scope = RestoreScope::Keys(any_prefix(rng));
                 (
                     "restore of a prefix",
-                    Command::Backup(BackupCommand::Finish { id: rng.any(), bytes: 0, scope }),
+                    Command::Backup(BackupCommand::Finish {
+                        id: rng.any(),
+                        bytes: 0,
+                        scope,
+                    }),
                 )
             }
             790..800 => {
-                let stop =
-                    PushCommand::Stop { prefix: any_prefix(rng), id: None, why: "no".into() };
+                let stop = PushCommand::Stop {
+                    prefix: any_prefix(rng),
+                    id: None,
+                    why: "no".into(),
+                };
                 ("stop of a push in steps", Command::Push(stop))
             }
             _ => {
@@ -125,7 +150,10 @@ fn any_prefix(rng: &mut Rng) -> Key {
 }
 
 fn keys_of(target: &KeyOrPrefix) -> Vec<Key> {
-    KEYS.into_iter().filter(|key| target.has(key.as_bytes())).map(Key::from).collect()
+    KEYS.into_iter()
+        .filter(|key| target.has(key.as_bytes()))
+        .map(Key::from)
+        .collect()
 }
 
 fn any_write(target: &KeyOrPrefix, keys: &[Key], rng: &mut Rng) -> KvCommand {
@@ -144,11 +172,26 @@ fn any_new_value(rng: &mut Rng) -> u64 {
 fn any_limits(rng: &mut Rng) -> Option<Limits> {
     let usual = Limits::default();
     Some(match rng.below(10) {
-        0 => Limits { changes: 0, ..usual },
-        1 => Limits { changes: 1, ..usual },
-        2 => Limits { changes: 3, ..usual },
-        3 => Limits { age_ms: rng.below(5000), ..usual },
-        4 => Limits { bytes: rng.below(4000), ..usual },
+        0 => Limits {
+            changes: 0,
+            ..usual
+        },
+        1 => Limits {
+            changes: 1,
+            ..usual
+        },
+        2 => Limits {
+            changes: 3,
+            ..usual
+        },
+        3 => Limits {
+            age_ms: rng.below(5000),
+            ..usual
+        },
+        4 => Limits {
+            bytes: rng.below(4000),
+            ..usual
+        },
         5 => usual,
         _ => return None,
     })
@@ -163,7 +206,10 @@ fn any_push(
 ) -> VecDeque<PushCommand> {
     let (id, prefix, mut edits) = (rng.any(), &target.key, Vec::new());
     for key in keys_of(target) {
-        let index = model.state(model.newest()).get(&key).map_or(Index(0), |row| row.1);
+        let index = model
+            .state(model.newest())
+            .get(&key)
+            .map_or(Index(0), |row| row.1);
         let set = kv_set(key, any_new_value(rng));
         let row = Arc::new(KvRow::new(
             Tenancy::default(),
@@ -173,21 +219,37 @@ fn any_push(
             Lock::default(),
             index,
         ));
-        let edit =
-            Edit { row, is_delete: rng.chance(200), expected: rng.chance(200).then_some(index) };
+        let edit = Edit {
+            row,
+            is_delete: rng.chance(200),
+            expected: rng.chance(200).then_some(index),
+        };
         if rng.chance(600) {
             edits.insert(rng.place(edits.len() + 1), edit);
         }
     }
-    let plan = rng.chance(500).then(|| any_plan(nodes, prefix, &edits, rng));
+    let plan = rng
+        .chance(500)
+        .then(|| any_plan(nodes, prefix, &edits, rng));
     let (mut commands, mut staged) = (VecDeque::new(), 0);
     while !edits.is_empty() && rng.chance(400) {
         let edits = Vec::from_iter(edits.pop());
-        let part = PushCommand::Part { id, prefix: prefix.clone(), offset: staged, edits };
+        let part = PushCommand::Part {
+            id,
+            prefix: prefix.clone(),
+            offset: staged,
+            edits,
+        };
         commands.extend(vec![part; [0, 2, 1, 1, 1, 1, 1, 1][rng.place(8)]]);
         staged += 1;
     }
-    let finish = PushCommand::Finish { id, prefix: prefix.clone(), staged, edits, plan };
+    let finish = PushCommand::Finish {
+        id,
+        prefix: prefix.clone(),
+        staged,
+        edits,
+        plan,
+    };
     commands.push_back(finish.with_cas(rng.chance(300).then(|| any_index(model, rng))));
     commands
 }
@@ -195,7 +257,10 @@ fn any_push(
 /// It seldom selects a node that applies none of the keys, and so will never report them.
 fn any_plan(nodes: &[Node], prefix: &Key, edits: &[Edit], rng: &mut Rng) -> Arc<RolloutPlan> {
     let mut steps = vec![BTreeSet::new(); 1 + rng.place(2)];
-    for node in nodes.iter().filter(|node| overlap(&node.target.key, prefix)) {
+    for node in nodes
+        .iter()
+        .filter(|node| overlap(&node.target.key, prefix))
+    {
         let is_concerned = edits.iter().any(|edit| node.target.has(edit.row.key()));
         let step = rng.place(steps.len());
         if rng.chance(if is_concerned { 700 } else { 50 }) {

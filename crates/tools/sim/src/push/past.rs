@@ -37,7 +37,8 @@ impl Past {
             | Command::History(HistoryCommand::Purge(_)) => {}
             Command::History(HistoryCommand::Limit(prefix, limits)) => {
                 self.limits.remove(prefix);
-                self.limits.extend(limits.map(|limits| (prefix.clone(), limits)));
+                self.limits
+                    .extend(limits.map(|limits| (prefix.clone(), limits)));
             }
             _ => return,
         }
@@ -64,7 +65,10 @@ impl Past {
     }
 
     fn changes_max(&self, key: &Key) -> usize {
-        let found = self.limits.iter().rfind(|(prefix, _)| key.0.starts_with(&prefix.0));
+        let found = self
+            .limits
+            .iter()
+            .rfind(|(prefix, _)| key.0.starts_with(&prefix.0));
         found.map_or(0, |(_, limits)| limits.changes as usize)
     }
 
@@ -75,16 +79,25 @@ impl Past {
     /// True if no limit can have dropped a change after this index.
     pub fn must_answer(&self, target: &KeyOrPrefix, index: Index) -> bool {
         let later_ms = &self.times_ms[place(index)..];
-        let age_ms = later_ms.first().zip(later_ms.last()).map_or(0, |(first, last)| last - first);
+        let age_ms = later_ms
+            .first()
+            .zip(later_ms.last())
+            .map_or(0, |(first, last)| last - first);
         let is_wide = |it: &Limits| it.age_ms >= age_ms && it.bytes >= Limits::default().bytes;
         let has_few = |key: &Key| {
-            let later = self.changes[key].iter().rev().take_while(|change| **change > index);
+            let later = self.changes[key]
+                .iter()
+                .rev()
+                .take_while(|change| **change > index);
             later.count() <= self.changes_max(key).min(QUICK_KEPT)
         };
         index >= self.limited_at
             && self.has_history(&target.key)
             && self.limits.values().all(is_wide)
-            && self.keys(target).filter(|key| self.has_history(key)).all(has_few)
+            && self
+                .keys(target)
+                .filter(|key| self.has_history(key))
+                .all(has_few)
     }
 }
 
@@ -95,7 +108,12 @@ pub fn check_at(log: &Log, target: &KeyOrPrefix, index: Index) -> Result<bool, V
     // Of the keys without history, the answer has those that are unchanged.
     truth.retain(|key, _| past.has_history(key) || past.last_change(key) <= index);
     let answer = answer.map(|rows| values_of(&rows));
-    judge(&answer, &truth, past.must_answer(target, index), &(target, index))?;
+    judge(
+        &answer,
+        &truth,
+        past.must_answer(target, index),
+        &(target, index),
+    )?;
     Ok(answer.is_ok())
 }
 
@@ -105,9 +123,15 @@ pub fn check_diff(
     target: &KeyOrPrefix,
     (from, to): (Option<Index>, Option<Index>),
 ) -> Result<bool, Violation> {
-    let (answer, model) = (log.read(query::kv_diff(target.clone(), from, to))?, &log.model);
+    let (answer, model) = (
+        log.read(query::kv_diff(target.clone(), from, to))?,
+        &log.model,
+    );
     let pair = |KeyDiff { key, before, after }| {
-        (key, [before, after].map(|row: Option<Arc<KvRow>>| row.map(|row| value_of(&row))))
+        (
+            key,
+            [before, after].map(|row: Option<Arc<KvRow>>| row.map(|row| value_of(&row))),
+        )
     };
     let answer = answer.map(|found| Vec::from_iter(found.into_iter().map(pair)));
     let Some(from) = from.or(model.past.before_last(target)) else {
@@ -115,10 +139,18 @@ pub fn check_diff(
     };
     let to = to.unwrap_or(model.newest());
     let sides: [Values; 2] = [from, to].map(|index| model.values(target, index));
-    let keys = model.past.keys(target).filter(|key| model.past.has_history(key));
+    let keys = model
+        .past
+        .keys(target)
+        .filter(|key| model.past.has_history(key));
     let truth = keys.map(|key| (key.clone(), sides.each_ref().map(|it| it.get(key).copied())));
     let truth = Vec::from_iter(truth.filter(|(_, [before, after])| before != after));
-    judge(&answer, &truth, model.past.must_answer(target, from.min(to)), &(target, from, to))?;
+    judge(
+        &answer,
+        &truth,
+        model.past.must_answer(target, from.min(to)),
+        &(target, from, to),
+    )?;
     Ok(answer.is_ok())
 }
 

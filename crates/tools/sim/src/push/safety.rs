@@ -20,9 +20,10 @@ pub fn check_write(model: &Model, command: &Command, is_done: bool) -> Result<bo
         Command::Push(
             push @ (PushCommand::Finish { prefix, .. } | PushCommand::FinishIf { prefix, .. }),
         ) => (KeyOrPrefix::prefix(prefix.clone()), push.cas()),
-        Command::Backup(BackupCommand::Finish { scope: RestoreScope::Keys(prefix), .. }) => {
-            (KeyOrPrefix::prefix(prefix.clone()), None)
-        }
+        Command::Backup(BackupCommand::Finish {
+            scope: RestoreScope::Keys(prefix),
+            ..
+        }) => (KeyOrPrefix::prefix(prefix.clone()), None),
         Command::History(HistoryCommand::Undo { target, .. }) => (target.clone(), None),
         Command::History(HistoryCommand::Purge(target)) => {
             return Ok(model
@@ -32,7 +33,10 @@ pub fn check_write(model: &Model, command: &Command, is_done: bool) -> Result<bo
         }
         _ => return Ok(false),
     };
-    let is_staged = model.running.values().any(|it| overlap(&it.prefix, &target.key));
+    let is_staged = model
+        .running
+        .values()
+        .any(|it| overlap(&it.prefix, &target.key));
     let newer = model
         .past
         .keys(&target)
@@ -41,8 +45,13 @@ pub fn check_write(model: &Model, command: &Command, is_done: bool) -> Result<bo
     let (newer, keys) = (Vec::from_iter(newer), model.state(model.newest()));
     // The store may have forgotten a deleted key.
     let mixes = is_staged || newer.iter().any(|key| keys.contains_key(key));
-    hold("no mix", !(is_done && mixes), || format!("{command:?} after changes of {newer:?}"))?;
-    let is_of_last = matches!(command, Command::History(HistoryCommand::Undo { index: None, .. }));
+    hold("no mix", !(is_done && mixes), || {
+        format!("{command:?} after changes of {newer:?}")
+    })?;
+    let is_of_last = matches!(
+        command,
+        Command::History(HistoryCommand::Undo { index: None, .. })
+    );
     Ok(is_staged || !newer.is_empty() || is_of_last && check_undo(model, &target, is_done)?)
 }
 
@@ -51,9 +60,14 @@ fn changes(rollout: &Rollout, target: &KeyOrPrefix) -> bool {
 }
 
 fn check_undo(model: &Model, target: &KeyOrPrefix, is_done: bool) -> Result<bool, Violation> {
-    let Some(index) = model.past.before_last(target) else { return Ok(true) };
-    let (then, now, last) =
-        (model.state(index), model.values(target, model.newest()), Index(index.0 + 1));
+    let Some(index) = model.past.before_last(target) else {
+        return Ok(true);
+    };
+    let (then, now, last) = (
+        model.state(index),
+        model.values(target, model.newest()),
+        Index(index.0 + 1),
+    );
     let is_wrong = |(id, (rollout, ending)): (&Index, &(Rollout, Ending))| {
         let returns = |(key, (value, at)): (&Key, &(u64, Index))| {
             Some(*at) == rollout.written()
@@ -78,15 +92,23 @@ fn check_undo(model: &Model, target: &KeyOrPrefix, is_done: bool) -> Result<bool
 /// nobody may have replaced them.
 pub fn check_evidence(model: &Model, id: Index, rollout: &Rollout) -> RuleResult {
     // A service that started only during the step may also end.
-    let is_late =
-        |node| model.gone_until.get(node).is_some_and(|index| rollout.has_selected(node, *index));
+    let is_late = |node| {
+        model
+            .gone_until
+            .get(node)
+            .is_some_and(|index| rollout.has_selected(node, *index))
+    };
     let gone = model
         .gone
         .iter()
         .find(|(node, index)| rollout.has_selected(node, **index) && !is_late(*node));
-    let is_replaced =
-        rollout.differs(model.state(rollout.written().unwrap_or(id)), model.state(model.newest()));
-    hold("evidence", gone.is_none() && !is_replaced, || format!("{gone:?} is gone; {rollout:?}"))
+    let is_replaced = rollout.differs(
+        model.state(rollout.written().unwrap_or(id)),
+        model.state(model.newest()),
+    );
+    hold("evidence", gone.is_none() && !is_replaced, || {
+        format!("{gone:?} is gone; {rollout:?}")
+    })
 }
 
 /// Each node that counts as current for a write has reported files with its values.
@@ -94,17 +116,28 @@ pub fn check_wait(log: &Log, written: Written, reports: &[HeldReport]) -> RuleRe
     let (model, index, all) = (&log.model, Index(written.index), Key::default());
     let goal = Goal::written(written, log.read(query::intact_keys(all.clone(), index))?);
     for follower in log.read(query::followers(all))? {
-        let found =
-            progress(&follower, reports.iter().find(|it| it.report.node == follower.node), goal);
-        for sync in found.syncs.iter().filter(|_| found.state == NodeState::Current) {
+        let found = progress(
+            &follower,
+            reports.iter().find(|it| it.report.node == follower.node),
+            goal,
+        );
+        for sync in found
+            .syncs
+            .iter()
+            .filter(|_| found.state == NodeState::Current)
+        {
             let target = KeyOrPrefix::prefix(sync.prefix.as_str());
             let files = model.files(&target, &sync.applied.clone().unwrap_or_default());
             let [before, after] = [Index(index.0 - 1), index].map(|at| model.values(&target, at));
-            let mut changed =
-                before.keys().chain(after.keys()).filter(|key| before.get(key) != after.get(key));
-            hold("wait", changed.all(|key| files.get(key) == after.get(key)), || {
-                format!("{found:?} has {files:?} for {after:?}")
-            })?;
+            let mut changed = before
+                .keys()
+                .chain(after.keys())
+                .filter(|key| before.get(key) != after.get(key));
+            hold(
+                "wait",
+                changed.all(|key| files.get(key) == after.get(key)),
+                || format!("{found:?} has {files:?} for {after:?}"),
+            )?;
         }
     }
     Ok(())
@@ -116,16 +149,20 @@ pub fn commit_after_dry_run(log: &mut Log, command: Command) -> Result<Outcome, 
         Command::History(HistoryCommand::Undo { target, index, cas }) => {
             Trial::Undo { target, index, cas }
         }
-        Command::Push(PushCommand::FinishIf { prefix, cas, .. }) => {
-            Trial::Push { prefix, cas: Some(cas) }
-        }
+        Command::Push(PushCommand::FinishIf { prefix, cas, .. }) => Trial::Push {
+            prefix,
+            cas: Some(cas),
+        },
         _ => return log.commit(command),
     };
     // The trial of a push does not see its parts, its plan or the conditions of its edits.
     let has_other_risks = matches!(&command,
         Command::Push(PushCommand::FinishIf { staged, edits, plan, .. })
             if *staged > 0 || plan.is_some() || edits.iter().any(|edit| edit.expected.is_some()));
-    let (predicted, outcome) = (log.read(query::kv_trial(trial.clone()))?, log.commit(command)?);
+    let (predicted, outcome) = (
+        log.read(query::kv_trial(trial.clone()))?,
+        log.commit(command)?,
+    );
     let is_right = match (&predicted, &outcome, &trial) {
         (Err(_), Outcome::Refused(_), _) => true,
         (Ok(_), Outcome::Refused(_), _) => has_other_risks,
@@ -133,6 +170,8 @@ pub fn commit_after_dry_run(log: &mut Log, command: Command) -> Result<Outcome, 
         (Ok(changes), Outcome::Written { keys, .. }, _) => changes.len() as u64 == *keys,
         _ => false,
     };
-    hold("dry run", is_right, || format!("{predicted:?}, but {outcome:?} for {trial:?}"))?;
+    hold("dry run", is_right, || {
+        format!("{predicted:?}, but {outcome:?} for {trial:?}")
+    })?;
     Ok(outcome)
 }

@@ -32,8 +32,13 @@ use crate::violation::{RuleResult, hold};
 use crate::workload::Scale;
 
 /// Each with the prefix that it applies.
-const NODES: [(&str, &str); 5] =
-    [("n0", "a/"), ("N1", "a/"), ("n2", "a/x/"), ("n3", "b/"), ("n4", "")];
+const NODES: [(&str, &str); 5] = [
+    ("n0", "a/"),
+    ("N1", "a/"),
+    ("n2", "a/x/"),
+    ("n3", "b/"),
+    ("n4", ""),
+];
 /// The time without faults and writes at the end: the longest pause of an updater, and more.
 const CALM_TIME: Duration = Duration::from_secs(120);
 /// The longest step under one leader: it may wait for reports before and after its hold.
@@ -90,18 +95,33 @@ impl World {
 
     /// Some keys are older than the history.
     fn begin(&mut self) -> RuleResult {
-        let node = NodeRow { node: "holder".into(), ..NodeRow::default() };
-        let session = SessionCreate { id: SESSION, node: node.node.clone(), ..Default::default() };
-        let register = Register { node, skip_node_update: false, service: None, checks: vec![] };
-        self.log.commit(Command::Catalog(CatalogCommand::Register(register.into())))?;
-        self.log.commit(Command::Session(SessionCommand::Create(session)))?;
+        let node = NodeRow {
+            node: "holder".into(),
+            ..NodeRow::default()
+        };
+        let session = SessionCreate {
+            id: SESSION,
+            node: node.node.clone(),
+            ..Default::default()
+        };
+        let register = Register {
+            node,
+            skip_node_update: false,
+            service: None,
+            checks: vec![],
+        };
+        self.log
+            .commit(Command::Catalog(CatalogCommand::Register(register.into())))?;
+        self.log
+            .commit(Command::Session(SessionCommand::Create(session)))?;
         for _ in 0..self.rng.below(20) {
             let write = Operator::default().write(&self.log.model, &self.nodes, &mut self.rng);
             if let Some((_, command @ Command::Kv(_))) = write {
                 self.log.commit(command)?;
             }
         }
-        self.log.commit(Command::System(SystemCommand::Level(LEVEL_LOCKS)))?;
+        self.log
+            .commit(Command::System(SystemCommand::Level(LEVEL_LOCKS)))?;
         let nodes = (0..NODES.len()).flat_map(|node| [Event::Repair(node), Event::Work(node)]);
         let events = nodes.chain([Event::Operation, Event::Fault, Event::Tick]);
         events.for_each(|event| self.queue.after(Duration::ZERO, event));
@@ -120,7 +140,8 @@ impl World {
     fn strikes(&mut self, name: &'static str, per_mille: u32) -> bool {
         let strikes = !self.is_calm() && self.rng.chance(per_mille);
         if strikes {
-            self.stats.count_fault(name, !self.log.model.running.is_empty());
+            self.stats
+                .count_fault(name, !self.log.model.running.is_empty());
         }
         strikes
     }
@@ -146,12 +167,19 @@ impl World {
                 self.set_health(number, |_| [false; 2])?;
             }
             Event::Work(number) => {
-                self.again(Duration::from_millis(if self.is_calm() { 500 } else { 60 }), event);
+                self.again(
+                    Duration::from_millis(if self.is_calm() { 500 } else { 60 }),
+                    event,
+                );
                 self.nodes[number].work(now, &self.log, &mut self.rng, &mut self.stats)?;
                 if let Some(report) = self.nodes[number].report(now)
                     && !self.strikes("report lost", 20)
                 {
-                    let delay_ms = if self.strikes("report late", 20) { 2000 } else { 2 };
+                    let delay_ms = if self.strikes("report late", 20) {
+                        2000
+                    } else {
+                        2
+                    };
                     self.again(Duration::from_millis(delay_ms), Event::Report(report));
                 }
             }
@@ -176,7 +204,10 @@ impl World {
             0..5 => ("read at an index", check_at(log, &target, index)?),
             5..10 => {
                 let to = rng.chance(500).then(|| any_index(&log.model, rng));
-                ("difference", check_diff(log, &target, (rng.chance(800).then_some(index), to))?)
+                (
+                    "difference",
+                    check_diff(log, &target, (rng.chance(800).then_some(index), to))?,
+                )
             }
             10 => {
                 log.read(query::kv_versions_after(target.clone(), index, 3, true))?;
@@ -186,12 +217,20 @@ impl World {
             }
             _ => match self.operator.write(&log.model, &self.nodes, rng) {
                 Some((name, command)) => {
-                    self.trace.note(self.queue.now(), name, 0, format_args!("{command:?}"));
+                    self.trace
+                        .note(self.queue.now(), name, 0, format_args!("{command:?}"));
                     let outcome = safety::commit_after_dry_run(log, command)?;
-                    if let Outcome::Written { index, keys: keys @ 1.. } = outcome {
+                    if let Outcome::Written {
+                        index,
+                        keys: keys @ 1..,
+                    } = outcome
+                    {
                         self.again(
                             Duration::from_millis(500),
-                            Event::Wait(Written { index: index.0, keys }),
+                            Event::Wait(Written {
+                                index: index.0,
+                                keys,
+                            }),
                         );
                     }
                     (name, !matches!(outcome, Outcome::Refused(_)))
@@ -224,12 +263,21 @@ impl World {
                 let steps = [Step::Stage, Step::Check, Step::Rename, Step::Reload];
                 let which = rng.place(steps.len());
                 node.failing_step = Some(steps[which]);
-                ["disk full", "check command refuses", "rename fails", "reload fails"][which]
+                [
+                    "disk full",
+                    "check command refuses",
+                    "rename fails",
+                    "reload fails",
+                ][which]
             }
             4..8 => {
                 let (was_updating, is_noticed) = (node.crash(rng), rng.chance(300));
                 self.set_health(number, |[down, critical]| [down || is_noticed, critical])?;
-                if was_updating { "node killed in an update" } else { "node killed" }
+                if was_updating {
+                    "node killed in an update"
+                } else {
+                    "node killed"
+                }
             }
             8..11 => {
                 node.stalled = Some(rng.place(2));
@@ -258,14 +306,20 @@ impl World {
             }
         };
         self.again(Duration::from_secs(2), Event::Repair(number));
-        self.stats.count_fault(name, !self.log.model.running.is_empty());
+        self.stats
+            .count_fault(name, !self.log.model.running.is_empty());
         Ok(())
     }
 
     fn deregister(&mut self, number: usize, service_id: Option<ServiceId>) -> RuleResult {
         let node = self.nodes[number].name.folded();
-        let deregister = Deregister { node: node.clone(), service_id, check_id: None };
-        self.log.commit(Command::Catalog(CatalogCommand::Deregister(deregister)))?;
+        let deregister = Deregister {
+            node: node.clone(),
+            service_id,
+            check_id: None,
+        };
+        self.log
+            .commit(Command::Catalog(CatalogCommand::Deregister(deregister)))?;
         let index = self.log.model.newest();
         self.log.model.gone.entry(node).or_insert(index);
         Ok(())
@@ -285,12 +339,30 @@ impl World {
             set.extend(is_in.then(|| node.folded()));
         }
         let status = if is_critical { "critical" } else { "passing" }.into();
-        let web = CheckRow { node: node.clone(), id: "web".into(), status, ..CheckRow::default() };
+        let web = CheckRow {
+            node: node.clone(),
+            id: "web".into(),
+            status,
+            ..CheckRow::default()
+        };
         let checks = vec![serf_health(node.clone(), !is_down), web];
-        let node = NodeRow { node, ..NodeRow::default() };
-        let service = Some(ServiceRow { service: "web".into(), ..ServiceRow::default() });
-        let register = Register { node, skip_node_update: false, service, checks };
-        self.log.commit(Command::Catalog(CatalogCommand::Register(register.into()))).map(drop)
+        let node = NodeRow {
+            node,
+            ..NodeRow::default()
+        };
+        let service = Some(ServiceRow {
+            service: "web".into(),
+            ..ServiceRow::default()
+        });
+        let register = Register {
+            node,
+            skip_node_update: false,
+            service,
+            checks,
+        };
+        self.log
+            .commit(Command::Catalog(CatalogCommand::Register(register.into())))
+            .map(drop)
     }
 
     fn tick(&mut self) -> RuleResult {
@@ -307,8 +379,13 @@ impl World {
             }
         }
         for rollout in self.log.model.running.values() {
-            let since = *self.steps.entry(rollout.begun[rollout.begun.len() - 1]).or_insert(now);
-            hold("end", now < since + STEP_TIME_MAX, || format!("{rollout:?} since {since:?}"))?;
+            let since = *self
+                .steps
+                .entry(rollout.begun[rollout.begun.len() - 1])
+                .or_insert(now);
+            hold("end", now < since + STEP_TIME_MAX, || {
+                format!("{rollout:?} since {since:?}")
+            })?;
         }
         Ok(())
     }
@@ -319,7 +396,10 @@ impl World {
         for node in &self.nodes {
             let name = node.name.folded();
             let (counts, has_had) = match rollout.written() {
-                None => (rollout.has_selected(&name, model.newest()), node.had.0.contains(&id.0)),
+                None => (
+                    rollout.has_selected(&name, model.newest()),
+                    node.had.0.contains(&id.0),
+                ),
                 Some(written) => {
                     let is_known = self.log.view().pushes().follows(&name).next().is_some();
                     let is_concerned = rollout.edits.keys().any(|key| node.target.has(&key.0));
@@ -339,15 +419,25 @@ impl World {
     fn check_end(&mut self) -> RuleResult {
         self.log.restart()?;
         let (model, all) = (&self.log.model, Key::default());
-        hold("end", model.running.is_empty(), || format!("{:?}", model.running))?;
-        self.nodes.iter().try_for_each(|node| node.check_end(model))?;
-        let (reports, _) = self.leader.page(self.queue.now(), &all, &NodeName::default());
+        hold("end", model.running.is_empty(), || {
+            format!("{:?}", model.running)
+        })?;
+        self.nodes
+            .iter()
+            .try_for_each(|node| node.check_end(model))?;
+        let (reports, _) = self
+            .leader
+            .page(self.queue.now(), &all, &NodeName::default());
         let followers = self.log.read(query::followers(all))?;
         let current = followers.iter().filter(|follower| {
-            let held = reports.iter().find(|held| held.report.node == follower.node);
+            let held = reports
+                .iter()
+                .find(|held| held.report.node == follower.node);
             progress(follower, held, Goal::Index(model.newest())).state == NodeState::Current
         });
-        hold("catch up", current.count() == NODES.len(), || format!("{followers:?} {reports:?}"))?;
+        hold("catch up", current.count() == NODES.len(), || {
+            format!("{followers:?} {reports:?}")
+        })?;
         for (rollout, ending) in model.ended.values() {
             let name = match (ending, rollout.written()) {
                 (Ending::Done, _) => "rollouts done",
@@ -368,7 +458,8 @@ impl Simulated for World {
             && let Some(event) = self.queue.pop()
         {
             let index = self.log.model.newest().0;
-            self.trace.note(self.queue.now(), "event", index, format_args!("{event:?}"));
+            self.trace
+                .note(self.queue.now(), "event", index, format_args!("{event:?}"));
             self.handle(event)?;
         }
         self.check_end()

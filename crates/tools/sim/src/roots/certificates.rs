@@ -29,13 +29,21 @@ impl Certificates {
     /// A root with a new name and a new key.
     pub fn new_root(&mut self, now_s: i64) -> CaRoot {
         let number = self.all.len();
-        self.root(format!("pri-{number}"), &Secret::new(format!("key-{number}")), now_s)
+        self.root(
+            format!("pri-{number}"),
+            &Secret::new(format!("key-{number}")),
+            now_s,
+        )
     }
 
     pub fn root(&mut self, name: String, key: &Secret<String>, now_s: i64) -> CaRoot {
         let id = format!("root-{}", self.all.len());
         let facts = facts(name.clone(), name, now_s);
-        let CertificateFacts { not_before_s, not_after_s, .. } = facts;
+        let CertificateFacts {
+            not_before_s,
+            not_after_s,
+            ..
+        } = facts;
         let root_cert = self.add(Certificate {
             facts,
             key: key.expose().clone(),
@@ -63,7 +71,11 @@ impl Certificates {
     pub fn intermediate(&mut self, issuer: &CaRoot, secondary: &CaRoot, now_s: i64) -> String {
         let issuer = self.find(&issuer.root_cert).clone();
         self.add(Certificate {
-            facts: facts(format!("sec-{}", self.all.len()), issuer.facts.subject, now_s),
+            facts: facts(
+                format!("sec-{}", self.all.len()),
+                issuer.facts.subject,
+                now_s,
+            ),
             key: secondary.signing_key.expose().clone(),
             issuer_key: issuer.key,
             signs_only_leaves: true,
@@ -85,7 +97,10 @@ impl Certificates {
         let mut key = &signer.key;
         for depth in 0..=INTERMEDIATES_MAX {
             let is_issuer = |other: &Certificate| other.facts.subject == *name && other.key == *key;
-            if roots.iter().any(|root| is_issuer(self.find(&root.root_cert))) {
+            if roots
+                .iter()
+                .any(|root| is_issuer(self.find(&root.root_cert)))
+            {
                 return true;
             }
             let next = chain.iter().map(|pem| self.find(pem)).find(|other| {
@@ -104,9 +119,15 @@ impl Certificates {
         format!("{}\n-----END CERTIFICATE-----\n", self.all.len() - 1)
     }
 
-    #[expect(clippy::expect_used, reason = "only `add` makes the texts of certificates")]
+    #[expect(
+        clippy::expect_used,
+        reason = "only `add` makes the texts of certificates"
+    )]
     fn find(&self, pem: &str) -> &Certificate {
-        let place = pem.lines().next().and_then(|line| line.parse::<usize>().ok());
+        let place = pem
+            .lines()
+            .next()
+            .and_then(|line| line.parse::<usize>().ok());
         &self.all[place.expect("the number of a certificate")]
     }
 }
@@ -123,5 +144,10 @@ impl CertificateReader for Certificates {
 
 fn facts(subject: String, issuer: String, now_s: i64) -> CertificateFacts {
     let not_before_s = now_s.saturating_sub_unsigned(BACKDATING_S);
-    CertificateFacts { subject, issuer, not_before_s, not_after_s: now_s + CA_LIFE_S }
+    CertificateFacts {
+        subject,
+        issuer,
+        not_before_s,
+        not_after_s: now_s + CA_LIFE_S,
+    }
 }

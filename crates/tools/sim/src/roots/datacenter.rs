@@ -89,7 +89,14 @@ impl Datacenter {
 
     /// The life that the operator has set. In this world, the CA's `Config` is just its seconds.
     pub fn configured_life(&self) -> Option<Duration> {
-        self.view.mesh_ca().config.as_ref()?.expose().parse().ok().map(Duration::from_secs)
+        self.view
+            .mesh_ca()
+            .config
+            .as_ref()?
+            .expose()
+            .parse()
+            .ok()
+            .map(Duration::from_secs)
     }
 
     pub fn service_life(&self) -> Duration {
@@ -100,21 +107,32 @@ impl Datacenter {
         let mut shared = SharedSettings::default();
         if let Some(life) = self.configured_life() {
             let json = life.as_secs().to_string();
-            let value = SettingValue { normalized: json.clone(), json, is_from_files: false };
+            let value = SettingValue {
+                normalized: json.clone(),
+                json,
+                is_from_files: false,
+            };
             shared.values.insert(LEAF_TTL.to_owned(), value);
         }
         shared
     }
 
     pub fn change_ca(&mut self, ca: MeshCa, root: Option<CaRoot>) {
-        let change = CaChange { checked_at: self.view.connect().index, ca, root };
+        let change = CaChange {
+            checked_at: self.view.connect().index,
+            ca,
+            root,
+        };
         self.apply([Command::Connect(ConnectCommand::Change(Box::new(change)))]);
     }
 
     pub fn apply(&mut self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
             let at = LogIndex(self.store.at().0 + 1);
-            let stamp = Stamp { wall_ms: 1, ..Stamp::default() };
+            let stamp = Stamp {
+                wall_ms: 1,
+                ..Stamp::default()
+            };
             self.store.apply(&Entry { at, stamp, command });
             self.view = self.store.view();
         }

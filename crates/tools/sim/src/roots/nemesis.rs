@@ -24,11 +24,19 @@ pub fn strike(world: &mut World) {
     let until = now + world.rng.around(OUTAGE_TIME);
     let fault = match world.rng.below(5) {
         0 | 1 => {
-            datacenter.outage = Some(Outage { since: now, until, is_down: false });
+            datacenter.outage = Some(Outage {
+                since: now,
+                until,
+                is_down: false,
+            });
             "datacenter cut off"
         }
         2 => {
-            datacenter.outage = Some(Outage { since: now, until, is_down: true });
+            datacenter.outage = Some(Outage {
+                since: now,
+                until,
+                is_down: true,
+            });
             datacenter.countdown = Countdown::default();
             "datacenter down"
         }
@@ -50,7 +58,10 @@ pub fn end_outages(world: &mut World, ends_all: bool) {
     let now = world.now();
     for place in 0..world.datacenters.len() {
         let outage = &mut world.datacenters[place].outage;
-        if outage.take_if(|outage| ends_all || outage.until <= now).is_some() {
+        if outage
+            .take_if(|outage| ends_all || outage.until <= now)
+            .is_some()
+        {
             world.note("healed", place, format_args!("the outage has ended"));
         }
     }

@@ -38,7 +38,9 @@ fn rotate(world: &mut World, place: usize) {
     }
     let now_s = world.now_s();
     let root = world.certificates.new_root(now_s);
-    let signature = world.certificates.cross_sign(&world.datacenters[place].own_root(), &root);
+    let signature = world
+        .certificates
+        .cross_sign(&world.datacenters[place].own_root(), &root);
     let pool = world.pool(place);
     // As the server does, ask the lagging datacenters, and then try again.
     if let Err(lagging) = chains::plan_rotation(world.site(place), &pool, signature.clone()) {
@@ -49,7 +51,13 @@ fn rotate(world: &mut World, place: usize) {
     };
     world.note("rotation", place, format_args!("{}", root.id));
     let datacenter = &mut world.datacenters[place];
-    datacenter.change_ca(MeshCa { cross_signed, ..datacenter.view.mesh_ca().clone() }, Some(root));
+    datacenter.change_ca(
+        MeshCa {
+            cross_signed,
+            ..datacenter.view.mesh_ca().clone()
+        },
+        Some(root),
+    );
     servers::follow_primary(world, place);
     world.stats.done("operator: rotation");
 }
@@ -58,7 +66,9 @@ fn can_use_new_key(world: &World, place: usize) -> bool {
     if world.is_primary(place) {
         return true;
     }
-    let Some(primary) = servers::reached_primary(world, place) else { return false };
+    let Some(primary) = servers::reached_primary(world, place) else {
+        return false;
+    };
     let received = PrimaryReport {
         primary: world.datacenters[primary].name,
         secondary: world.datacenters[place].name,
@@ -72,7 +82,13 @@ fn configure(world: &mut World, place: usize) {
     world.note("settings", place, format_args!("a life of {life:?}"));
     let config = Some(Secret::new(life.as_secs().to_string()));
     let datacenter = &mut world.datacenters[place];
-    datacenter.change_ca(MeshCa { config, ..datacenter.view.mesh_ca().clone() }, None);
+    datacenter.change_ca(
+        MeshCa {
+            config,
+            ..datacenter.view.mesh_ca().clone()
+        },
+        None,
+    );
     world.stats.done("operator: settings");
 }
 
@@ -93,12 +109,22 @@ fn promote(world: &mut World, place: usize) -> RuleResult {
         return Ok(());
     }
     let previous = servers::reached_primary(world, place);
-    let terms = world.datacenters.iter().map(|datacenter| datacenter.promotion.term);
-    let promotion = Promotion { term: terms.max().unwrap_or_default() + 1, primary: place };
+    let terms = world
+        .datacenters
+        .iter()
+        .map(|datacenter| datacenter.promotion.term);
+    let promotion = Promotion {
+        term: terms.max().unwrap_or_default() + 1,
+        primary: place,
+    };
     world.datacenters[place].promotion = promotion;
     servers::inherit(world, place);
     let root = world.datacenters[place].own_root();
-    world.note("promotion", place, format_args!("with {}, from {previous:?}", root.id));
+    world.note(
+        "promotion",
+        place,
+        format_args!("with {}, from {previous:?}", root.id),
+    );
     // This world does not model the restore of a backup from before a promotion.
     for datacenter in &mut world.datacenters {
         datacenter.backup = None;
@@ -118,10 +144,17 @@ fn promote(world: &mut World, place: usize) -> RuleResult {
 /// A backup may bring back a root that others have dropped, which they then refuse until they have
 /// copied it again. The operator restores only where that cannot happen.
 fn restore(world: &mut World, place: usize) {
-    let Some(backup) = world.datacenters[place].backup.clone() else { return };
-    let Some(active) = backup.trust().active().map(|root| root.id.clone()) else { return };
+    let Some(backup) = world.datacenters[place].backup.clone() else {
+        return;
+    };
+    let Some(active) = backup.trust().active().map(|root| root.id.clone()) else {
+        return;
+    };
     let is_harmless = if world.is_primary(place) {
-        let mut trusts = world.datacenters.iter().map(|datacenter| datacenter.view.trust());
+        let mut trusts = world
+            .datacenters
+            .iter()
+            .map(|datacenter| datacenter.view.trust());
         trusts.all(|trust| trust.roots.iter().any(|root| root.id == active))
     } else {
         servers::reached_primary(world, place).is_some()
@@ -135,8 +168,16 @@ fn restore(world: &mut World, place: usize) {
     }
     let id = world.rng.any();
     let bytes = rows.len() as u64;
-    let part = BackupCommand::Part { id, offset: 0, bytes: rows.into() };
-    let finish = BackupCommand::Finish { id, bytes, scope: RestoreScope::All(backup.index()) };
+    let part = BackupCommand::Part {
+        id,
+        offset: 0,
+        bytes: rows.into(),
+    };
+    let finish = BackupCommand::Finish {
+        id,
+        bytes,
+        scope: RestoreScope::All(backup.index()),
+    };
     world.note("restore", place, format_args!("back to {active}"));
     world.datacenters[place].apply([part, finish].map(Command::Backup));
     servers::follow_primary(world, place);

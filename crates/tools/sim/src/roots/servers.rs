@@ -40,12 +40,17 @@ pub fn reached_primary(world: &World, place: usize) -> Option<usize> {
 }
 
 pub fn follow_primary(world: &mut World, place: usize) {
-    let Some(primary) = reached_primary(world, place) else { return };
+    let Some(primary) = reached_primary(world, place) else {
+        return;
+    };
     copy_settings(world, place);
     let report = RootReport::of(world.site(primary));
     let secondary = world.datacenters[place].name;
-    let received =
-        PrimaryReport { primary: world.datacenters[primary].name, secondary, report: &report };
+    let received = PrimaryReport {
+        primary: world.datacenters[primary].name,
+        secondary,
+        report: &report,
+    };
     let commands = datacenters::writes_to_copy(world.site(place), &world.pool(place), received);
     world.datacenters[place].apply(commands);
 
@@ -57,18 +62,33 @@ pub fn follow_primary(world: &mut World, place: usize) {
         let own = world.datacenters[place].own_root();
         let now_s = world.now_s();
         let signer = world.certificates.intermediate(&issuer, &own, now_s);
-        world.note("signed", place, format_args!("an intermediate below {}", issuer.id));
+        world.note(
+            "signed",
+            place,
+            format_args!("an intermediate below {}", issuer.id),
+        );
         chains::chain_for_intermediate(world.site(place), signer, &theirs)
     });
     let datacenter = &mut world.datacenters[place];
-    let wanted = Some(Trust { roots: theirs.roots, chain });
+    let wanted = Some(Trust {
+        roots: theirs.roots,
+        chain,
+    });
     if wanted != datacenter.view.mesh_ca().primary {
-        datacenter.change_ca(MeshCa { primary: wanted, ..datacenter.view.mesh_ca().clone() }, None);
+        datacenter.change_ca(
+            MeshCa {
+                primary: wanted,
+                ..datacenter.view.mesh_ca().clone()
+            },
+            None,
+        );
     }
 }
 
 pub fn copy_settings(world: &mut World, place: usize) {
-    let Some(primary) = reached_primary(world, place) else { return };
+    let Some(primary) = reached_primary(world, place) else {
+        return;
+    };
     let shared = world.datacenters[primary].shared_settings();
     if world.site(place).ledger().primary_settings != shared {
         world.datacenters[place].apply([change_ledger(LedgerChange::PutPrimarySettings(shared))]);
@@ -109,8 +129,13 @@ pub fn survey(world: &mut World, place: usize, names: &[String]) -> Reports {
 /// Makes the CA of a promoted datacenter that of the mesh.
 pub fn inherit(world: &mut World, place: usize) {
     let datacenter = &world.datacenters[place];
-    let Some(held) = datacenter.view.mesh_ca().primary.clone() else { return };
-    let mut ca = MeshCa { primary: None, ..datacenter.view.mesh_ca().clone() };
+    let Some(held) = datacenter.view.mesh_ca().primary.clone() else {
+        return;
+    };
+    let mut ca = MeshCa {
+        primary: None,
+        ..datacenter.view.mesh_ca().clone()
+    };
     let primary = &datacenter.view.connect().ledger().primary_settings;
     let promoted = &datacenter.shared_settings();
     for (_, value) in (Handover { primary, promoted }).inherited() {
@@ -127,8 +152,14 @@ pub fn inherit(world: &mut World, place: usize) {
             None => world.certificates.new_root(now_s),
         });
     }
-    let change = Box::new(CaChange { checked_at, ca, root });
-    world.datacenters[place].apply([Command::Connect(ConnectCommand::Inherit(change, held.roots))]);
+    let change = Box::new(CaChange {
+        checked_at,
+        ca,
+        root,
+    });
+    world.datacenters[place].apply([Command::Connect(ConnectCommand::Inherit(
+        change, held.roots,
+    ))]);
 }
 
 /// Signs one certificate for a service, and one for a client agent.
@@ -149,7 +180,10 @@ pub fn sign(world: &mut World, place: usize) {
         None => own.root_cert.clone(),
     };
     let service_end = now + datacenter.service_life();
-    let last_end = datacenter.service_leaves.entry(LeafForm { signer, chain }).or_default();
+    let last_end = datacenter
+        .service_leaves
+        .entry(LeafForm { signer, chain })
+        .or_default();
     *last_end = service_end.max(*last_end);
     let last_end = datacenter.agent_leaves.entry(own.id.clone()).or_default();
     *last_end = (now + datacenter.life_in_files).max(*last_end);

@@ -68,7 +68,11 @@ impl World {
     /// The CA of a datacenter as its server sees it, with that server's wall clock.
     pub(super) fn site(&self, place: usize) -> CaSite<'_> {
         let datacenter = &self.datacenters[place];
-        let error_s = if self.now() < datacenter.clock_ahead_until { YEAR_S } else { 0 };
+        let error_s = if self.now() < datacenter.clock_ahead_until {
+            YEAR_S
+        } else {
+            0
+        };
         CaSite {
             view: &datacenter.view,
             reader: &self.certificates,
@@ -92,14 +96,24 @@ impl World {
     pub(super) fn reached_from(&self, place: usize) -> Vec<usize> {
         let is_linked = |at: usize| self.datacenters[at].outage.is_none();
         let others = (0..NAMES.len()).filter(|other| *other != place);
-        others.filter(|other| is_linked(place) && is_linked(*other)).collect()
+        others
+            .filter(|other| is_linked(place) && is_linked(*other))
+            .collect()
     }
 
     pub(super) fn pool(&self, place: usize) -> WanDatacenters {
         let own = &self.datacenters[place];
         let mut pool = WanDatacenters::default();
-        for other in self.datacenters.iter().filter(|other| other.name != own.name) {
-            let silent_since = own.outage.iter().chain(&other.outage).map(|outage| outage.since);
+        for other in self
+            .datacenters
+            .iter()
+            .filter(|other| other.name != own.name)
+        {
+            let silent_since = own
+                .outage
+                .iter()
+                .chain(&other.outage)
+                .map(|outage| outage.since);
             let silent_since = silent_since.min();
             if silent_since.is_none() {
                 pool.alive.insert(other.name.to_owned());
@@ -133,7 +147,8 @@ impl World {
             Event::Call | Event::Action | Event::Fault if is_settling => {}
             Event::Call => {
                 let count = u32::try_from(self.scale.operations.max(1)).unwrap_or(u32::MAX);
-                self.queue.after(self.rng.around(self.scale.duration / count), event);
+                self.queue
+                    .after(self.rng.around(self.scale.duration / count), event);
                 let caller = self.random_place();
                 let callee = self.random_place();
                 servers::sign(self, caller);

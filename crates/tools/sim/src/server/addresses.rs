@@ -30,5 +30,8 @@ pub fn machine_at(world: &World, to: SocketAddr) -> Option<Machine> {
 
 /// The server with this Raft id.
 pub fn server_of(world: &World, raft_id: u64) -> Option<usize> {
-    world.servers.iter().position(|server| server.identity.raft_id == raft_id)
+    world
+        .servers
+        .iter()
+        .position(|server| server.identity.raft_id == raft_id)
 }

@@ -71,7 +71,11 @@ impl Simulated for World {
 fn begin(world: &mut World) {
     for server in 0..world.servers.len() {
         let joins_later = world.servers[server].identity.bootstrap_expect == 0;
-        let latest = if joins_later { world.setup.duration / 4 } else { Duration::ZERO };
+        let latest = if joins_later {
+            world.setup.duration / 4
+        } else {
+            Duration::ZERO
+        };
         let at = world.rng.nemesis.between(Duration::ZERO, latest);
         world.servers[server].host.down_until = at;
         world.queue.at(at, Event::Start(server));
@@ -105,7 +109,11 @@ fn run_all(world: &mut World) -> RuleResult {
     for server in 0..world.servers.len() {
         process::life::crash(world, server, End::Clean, "the end");
     }
-    let compared = if world.agents.is_empty() { Duration::ZERO } else { COMPARED_AFTER };
+    let compared = if world.agents.is_empty() {
+        Duration::ZERO
+    } else {
+        COMPARED_AFTER
+    };
     run_until(world, calm + RECOVERED_AFTER + compared)?;
     process::quiet(world)?;
     for server in &world.servers {
@@ -163,21 +171,40 @@ fn run_until(world: &mut World, end: Duration) -> RuleResult {
 
 fn happen(world: &mut World, event: Event) -> RuleResult {
     match event {
-        Event::Server { server, epoch, event } => {
+        Event::Server {
+            server,
+            epoch,
+            event,
+        } => {
             let now = world.now();
             let host = &mut world.servers[server].host;
             if epoch != host.epoch {
                 return Ok(());
             }
             if let Some(until) = host.paused_until(now) {
-                world.queue.at(until, Event::Server { server, epoch, event });
+                world.queue.at(
+                    until,
+                    Event::Server {
+                        server,
+                        epoch,
+                        event,
+                    },
+                );
                 return Ok(());
             }
             host.count_running(now);
             process::happen(world, server, event)
         }
-        Event::Gossip { machine, epoch, event } => gossip::happen(world, machine, epoch, event),
-        Event::Agent { agent, epoch, event } => requests::happen(world, agent, epoch, event),
+        Event::Gossip {
+            machine,
+            epoch,
+            event,
+        } => gossip::happen(world, machine, epoch, event),
+        Event::Agent {
+            agent,
+            epoch,
+            event,
+        } => requests::happen(world, agent, epoch, event),
         Event::StartAgent(agent) => {
             if world.faults_enabled {
                 agents::start(world, agent);
@@ -215,7 +242,11 @@ fn happen(world: &mut World, event: Event) -> RuleResult {
             network::heal(world, Some(fault));
             Ok(())
         }
-        Event::Flap { fault, server, left } => {
+        Event::Flap {
+            fault,
+            server,
+            left,
+        } => {
             network::flap(world, fault, server, left);
             Ok(())
         }

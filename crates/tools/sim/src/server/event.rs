@@ -15,15 +15,31 @@ use crate::server::setup::Machine;
 #[derive(Clone, Debug)]
 pub enum Event {
     /// An event of a server's process with this epoch. It is ignored after that process has ended.
-    Server { server: usize, epoch: u64, event: ServerEvent },
+    Server {
+        server: usize,
+        epoch: u64,
+        event: ServerEvent,
+    },
     /// A machine starts its server.
     Start(usize),
     /// A message between servers arrives.
-    Deliver { from: usize, to: usize, bytes: Bytes },
+    Deliver {
+        from: usize,
+        to: usize,
+        bytes: Bytes,
+    },
     /// An event in the gossip pool, of the process with this epoch, or of any that runs then.
-    Gossip { machine: Machine, epoch: Option<u64>, event: GossipEvent },
+    Gossip {
+        machine: Machine,
+        epoch: Option<u64>,
+        event: GossipEvent,
+    },
     /// An event of a client agent's process with this epoch.
-    Agent { agent: usize, epoch: u64, event: AgentEvent },
+    Agent {
+        agent: usize,
+        epoch: u64,
+        event: AgentEvent,
+    },
     /// A client agent starts, unless all faults are over.
     StartAgent(usize),
     /// The next fault of a client agent.
@@ -41,7 +57,11 @@ pub enum Event {
     /// The end of the network fault with this number.
     HealNetwork(u64),
     /// A server is separated from the others, or connected again.
-    Flap { fault: u64, server: usize, left: u64 },
+    Flap {
+        fault: u64,
+        server: usize,
+        left: u64,
+    },
 }
 
 /// An event in the process of a server.
@@ -91,7 +111,12 @@ pub enum AgentEvent {
     /// A connection has ended, or could not be opened.
     Closed(ConnectionId),
     /// A server has answered the request with this number. It names the leader that it knows.
-    Answered { connection: ConnectionId, number: u64, leader: u64, answer: ServerAnswer },
+    Answered {
+        connection: ConnectionId,
+        number: u64,
+        leader: u64,
+        answer: ServerAnswer,
+    },
 }
 
 /// An event of a process in the pool.
@@ -102,7 +127,12 @@ pub enum GossipEvent {
     /// A packet arrives.
     Packet { from: SocketAddr, bytes: Vec<u8> },
     /// A request by TCP arrives, from a process with this epoch.
-    Request { from: Machine, epoch: u64, id: ExchangeId, bytes: Vec<u8> },
+    Request {
+        from: Machine,
+        epoch: u64,
+        id: ExchangeId,
+        bytes: Vec<u8>,
+    },
     /// A request has its answer or has failed.
     Reply(ExchangeId, Result<Vec<u8>, String>),
     /// The process joins this server.

@@ -30,9 +30,16 @@ fn describe_machine(world: &World, machine: Machine) -> Description {
     let (name, address) = (name(world, machine), address(world, machine));
     let tags = match world.servers.get(machine) {
         Some(server) => {
-            let disk = server.process.as_ref().map(|process| process.access.role.get().disk);
-            let disk = disk.and_then(DiskHealth::tag).map(|value| (DISK, value.to_owned()));
-            let Identity { raft_id, cluster, .. } = server.identity;
+            let disk = server
+                .process
+                .as_ref()
+                .map(|process| process.access.role.get().disk);
+            let disk = disk
+                .and_then(DiskHealth::tag)
+                .map(|value| (DISK, value.to_owned()));
+            let Identity {
+                raft_id, cluster, ..
+            } = server.identity;
             let server_tags = [("port", SERVER_PORT.to_owned())].into_iter().chain(disk);
             let server_tags = server_tags.chain(cluster.value().map(|value| (CLUSTER, value)));
             gossip_node::tags(agents::ROLE_SERVER, raft_id.into(), server_tags)
@@ -43,7 +50,11 @@ fn describe_machine(world: &World, machine: Machine) -> Description {
             gossip_node::tags(agents::ROLE_CLIENT, machine as u128 + 1, cluster_tag)
         }
     };
-    Description { name, address, tags }
+    Description {
+        name,
+        address,
+        tags,
+    }
 }
 
 /// The host of a machine.
@@ -75,7 +86,14 @@ pub fn start(world: &mut World, machine: Machine) {
 /// Schedules an event of the current process of a machine.
 pub fn after(world: &mut World, machine: Machine, delay: Duration, event: GossipEvent) {
     let epoch = Some(host(world, machine).epoch);
-    world.queue.after(delay, Event::Gossip { machine, epoch, event });
+    world.queue.after(
+        delay,
+        Event::Gossip {
+            machine,
+            epoch,
+            event,
+        },
+    );
 }
 
 /// Handles an event of the process with this epoch, unless it has ended.
@@ -95,12 +113,21 @@ pub fn happen(
     }
     if let Some(until) = host.paused_until(now) {
         let epoch = Some(host.epoch);
-        world.queue.at(until, Event::Gossip { machine, epoch, event });
+        world.queue.at(
+            until,
+            Event::Gossip {
+                machine,
+                epoch,
+                event,
+            },
+        );
         return Ok(());
     }
     match event {
         GossipEvent::Tick => {
-            let Some(node) = &mut world.nodes[machine] else { return Ok(()) };
+            let Some(node) = &mut world.nodes[machine] else {
+                return Ok(());
+            };
             if !node.begin_tick(now) {
                 return Ok(());
             }
@@ -113,9 +140,12 @@ pub fn happen(
             let address = address(world, server);
             step(world, machine, Input::Join(id, vec![address]))
         }
-        GossipEvent::Request { from, epoch, id, bytes } => {
-            answer(world, machine, (from, epoch, id), bytes)
-        }
+        GossipEvent::Request {
+            from,
+            epoch,
+            id,
+            bytes,
+        } => answer(world, machine, (from, epoch, id), bytes),
         GossipEvent::Leave => step(world, machine, Input::Leave),
         GossipEvent::Update => update(world, machine),
     }
@@ -125,7 +155,9 @@ pub fn happen(
 fn step(world: &mut World, machine: Machine, input: Input) -> RuleResult {
     let now = world.now();
     let clock = host(world, machine).clock(now);
-    let Some(node) = &mut world.nodes[machine] else { return Ok(()) };
+    let Some(node) = &mut world.nodes[machine] else {
+        return Ok(());
+    };
     for effect in node.step(clock, input) {
         carry_out(world, machine, effect)?;
     }
@@ -153,17 +185,29 @@ fn answer(
     }
     if world.network.connects(machine, asker) {
         let (delay, event) = (world.network.stream_delay(), GossipEvent::Reply(id, reply));
-        world.queue.after(delay, Event::Gossip { machine: asker, epoch: Some(epoch), event });
+        world.queue.after(
+            delay,
+            Event::Gossip {
+                machine: asker,
+                epoch: Some(epoch),
+                event,
+            },
+        );
     }
     Ok(())
 }
 
 /// Schedules the next tick, unless an earlier one is already scheduled.
 fn schedule(world: &mut World, machine: Machine, clock: Duration) {
-    let Some(node) = &world.nodes[machine] else { return };
+    let Some(node) = &world.nodes[machine] else {
+        return;
+    };
     let wait = node.next_deadline().saturating_sub(clock);
     let (now, delay) = (world.now(), host(world, machine).until(wait));
-    if world.nodes[machine].as_mut().is_some_and(|node| node.schedule_tick(now + delay)) {
+    if world.nodes[machine]
+        .as_mut()
+        .is_some_and(|node| node.schedule_tick(now + delay))
+    {
         after(world, machine, delay, GossipEvent::Tick);
     }
 }
@@ -171,14 +215,31 @@ fn schedule(world: &mut World, machine: Machine, clock: Duration) {
 fn carry_out(world: &mut World, machine: Machine, effect: Effect) -> RuleResult {
     match effect {
         Effect::SendPacket { to, bytes } => {
-            let Some(to) = machine_at(world, to) else { return Ok(()) };
+            let Some(to) = machine_at(world, to) else {
+                return Ok(());
+            };
             let from = address(world, machine);
             for delay in network::transmit(world, machine, to).into_iter().flatten() {
-                let event = GossipEvent::Packet { from, bytes: bytes.clone() };
-                world.queue.after(delay, Event::Gossip { machine: to, epoch: None, event });
+                let event = GossipEvent::Packet {
+                    from,
+                    bytes: bytes.clone(),
+                };
+                world.queue.after(
+                    delay,
+                    Event::Gossip {
+                        machine: to,
+                        epoch: None,
+                        event,
+                    },
+                );
             }
         }
-        Effect::OpenStream { id, to, request: bytes, time_max } => {
+        Effect::OpenStream {
+            id,
+            to,
+            request: bytes,
+            time_max,
+        } => {
             let (time_max, epoch) = {
                 let host = host(world, machine);
                 (host.until(time_max), host.epoch)
@@ -188,9 +249,21 @@ fn carry_out(world: &mut World, machine: Machine, effect: Effect) -> RuleResult 
             if let Some(to) =
                 machine_at(world, to).filter(|to| world.network.connects(machine, *to))
             {
-                let event = GossipEvent::Request { from: machine, epoch, id, bytes };
+                let event = GossipEvent::Request {
+                    from: machine,
+                    epoch,
+                    id,
+                    bytes,
+                };
                 let delay = world.network.stream_delay();
-                world.queue.after(delay, Event::Gossip { machine: to, epoch: None, event });
+                world.queue.after(
+                    delay,
+                    Event::Gossip {
+                        machine: to,
+                        epoch: None,
+                        event,
+                    },
+                );
             }
         }
         Effect::Member(event, member) => changed(world, machine, event, &member)?,
@@ -226,7 +299,10 @@ fn changed(world: &mut World, machine: Machine, event: MemberEvent, member: &Mem
 }
 
 fn update_soon(world: &mut World, machine: Machine) {
-    if world.nodes[machine].as_mut().is_some_and(Node::schedule_update) {
+    if world.nodes[machine]
+        .as_mut()
+        .is_some_and(Node::schedule_update)
+    {
         after(world, machine, UPDATE_INTERVAL, GossipEvent::Update);
     }
 }
@@ -251,7 +327,9 @@ pub fn describe(world: &mut World, machine: Machine) -> RuleResult {
 
 /// Passes the members to the replica, or the servers among them to the client agent.
 fn update(world: &mut World, machine: Machine) -> RuleResult {
-    let Some(node) = &mut world.nodes[machine] else { return Ok(()) };
+    let Some(node) = &mut world.nodes[machine] else {
+        return Ok(());
+    };
     let (members, is_complete) = (node.begin_update(), node.knows_pool);
     if let Some(agent) = machine.checked_sub(world.servers.len()) {
         let own_cluster = &mut world.agents[agent].cluster;
@@ -263,6 +341,13 @@ fn update(world: &mut World, machine: Machine) -> RuleResult {
         return requests::set_servers(world, agent);
     }
     let agents = agents::agents(&members, DATACENTER);
-    inbox::send(world, machine, ReplicaInput::Pool { agents, is_complete });
+    inbox::send(
+        world,
+        machine,
+        ReplicaInput::Pool {
+            agents,
+            is_complete,
+        },
+    );
     Ok(())
 }

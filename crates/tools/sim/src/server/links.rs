@@ -62,7 +62,9 @@ impl Network {
 
     /// The delay of a message on a stream. It arrives, however often the network loses it.
     pub fn stream_delay(&mut self) -> Duration {
-        let losses = (0..).take_while(|_| self.rng.chance(self.lost_per_mille)).count();
+        let losses = (0..)
+            .take_while(|_| self.rng.chance(self.lost_per_mille))
+            .count();
         self.message_delay() + RESEND_AFTER * u32::try_from(losses).unwrap_or(0)
     }
 

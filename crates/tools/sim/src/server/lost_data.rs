@@ -19,13 +19,22 @@ pub fn inject(world: &mut World, server: usize) {
         return;
     }
     let is_replaced = world.rng.nemesis.chance(REPLACED_PER_MILLE);
-    let name = if is_replaced { "server replaced" } else { "data of a server deleted" };
+    let name = if is_replaced {
+        "server replaced"
+    } else {
+        "data of a server deleted"
+    };
     world.count_fault_of(server, name);
     life::crash(world, server, End::Kill, name);
     let raft_id = world.rng.process.any();
     let nodes = world.servers.iter().map(|server| server.identity.node);
     let new_node = nodes.max().unwrap_or_default() + 1;
-    let Server { identity, rules, disk, .. } = &mut world.servers[server];
+    let Server {
+        identity,
+        rules,
+        disk,
+        ..
+    } = &mut world.servers[server];
     (identity.raft_id, identity.boot_count) = (raft_id, 0);
     identity.cluster = ClusterTag::Empty;
     if is_replaced {
@@ -46,7 +55,9 @@ pub fn inject(world: &mut World, server: usize) {
 fn may_lose(world: &World, lost: usize) -> bool {
     let lost_id = world.servers[lost].identity.raft_id;
     world.servers.iter().all(|server| {
-        let Some(process) = &server.process else { return false };
+        let Some(process) = &server.process else {
+            return false;
+        };
         let members = process.replica.members();
         let (voters, learners) = (&members.voters, &members.learners);
         let all = voters.iter().chain(learners).chain(&members.old_voters);

@@ -37,7 +37,9 @@ impl Server {
 
     /// True if it leads, as far as it knows.
     pub fn leads(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| process.access.role.get().is_leader)
+        self.process
+            .as_ref()
+            .is_some_and(|process| process.access.role.get().is_leader)
     }
 
     /// True if it leads and a majority has confirmed that a short time ago.
@@ -52,7 +54,9 @@ impl Server {
 
     /// The last entry of the state that readers see; 0 without a process.
     pub fn published_at(&self) -> u64 {
-        self.process.as_ref().map_or(0, |process| process.published_at())
+        self.process
+            .as_ref()
+            .map_or(0, |process| process.published_at())
     }
 }
 
@@ -221,7 +225,11 @@ impl Identity {
     /// The identity of a new server with this number.
     pub fn new(setup: &Setup, number: usize, rng: &mut Rng) -> Identity {
         let joins_later = setup.bootstrap_expect == 1 && number > 0;
-        let bootstrap_expect = if joins_later { 0 } else { setup.bootstrap_expect };
+        let bootstrap_expect = if joins_later {
+            0
+        } else {
+            setup.bootstrap_expect
+        };
         Identity {
             raft_id: rng.any(),
             node: number,

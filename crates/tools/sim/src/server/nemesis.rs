@@ -9,8 +9,12 @@ use crate::server::process::life;
 use crate::server::world::World;
 use crate::server::{agents, lost_data, network};
 
-const LASTING_FAULTS: [LastingFault; 4] =
-    [LastingFault::Errors, LastingFault::Full, LastingFault::Slow, LastingFault::ClockRate];
+const LASTING_FAULTS: [LastingFault; 4] = [
+    LastingFault::Errors,
+    LastingFault::Full,
+    LastingFault::Slow,
+    LastingFault::ClockRate,
+];
 
 /// How long each fault lasts.
 const ERRORS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(8));
@@ -65,7 +69,11 @@ pub fn schedule_next(world: &mut World) {
     world.faults_enabled = true;
     let several = world.servers.len() > 1;
     let is_soon = several && world.rng.nemesis.chance(SOON_PER_MILLE);
-    let mean = if is_soon { SOON } else { world.setup.fault_every };
+    let mean = if is_soon {
+        SOON
+    } else {
+        world.setup.fault_every
+    };
     let delay = world.rng.nemesis.around(mean);
     if world.now() + delay < world.setup.duration {
         world.queue.after(delay, Event::NextFault);
@@ -77,7 +85,9 @@ pub fn inject_next(world: &mut World) {
     if world.setup.may_begin_twice() && world.now() < FORMED_AFTER {
         return;
     }
-    let Some(fault) = world.rng.nemesis.pick(&world.setup.faults).copied() else { return };
+    let Some(fault) = world.rng.nemesis.pick(&world.setup.faults).copied() else {
+        return;
+    };
     let roll = world.rng.nemesis.below(1000);
     let within = if roll < WAITS_FOR_SNAPSHOT_PER_MILLE {
         FaultTiming::Snapshot
@@ -115,7 +125,10 @@ pub fn inject(world: &mut World, server: usize, fault: Fault) {
         Fault::PowerLossAtCall => arm(world, server, true),
         Fault::EndOfAll => end_all(world, server),
         Fault::KillAfterVote => {
-            world.servers[server].host.waiting.push((Fault::Kill, FaultTiming::Vote));
+            world.servers[server]
+                .host
+                .waiting
+                .push((Fault::Kill, FaultTiming::Vote));
         }
         Fault::LostData => lost_data::inject(world, server),
         Fault::Pause => pause(world, server),
@@ -124,12 +137,21 @@ pub fn inject(world: &mut World, server: usize, fault: Fault) {
         }
         Fault::FullDisk => full(world, server),
         Fault::SlowDisk => {
-            let mean = world.rng.nemesis.around(SLOW_SYNC.1 / 4).clamp(SLOW_SYNC.0, SLOW_SYNC.1);
+            let mean = world
+                .rng
+                .nemesis
+                .around(SLOW_SYNC.1 / 4)
+                .clamp(SLOW_SYNC.0, SLOW_SYNC.1);
             slow(world, server, mean);
         }
         Fault::StalledDisk => slow(world, server, STALLED_SYNC),
         Fault::ClockRate => {
-            let rate = world.rng.nemesis.pick(&CLOCK_RATES).copied().unwrap_or(1000);
+            let rate = world
+                .rng
+                .nemesis
+                .pick(&CLOCK_RATES)
+                .copied()
+                .unwrap_or(1000);
             let now = world.now();
             world.servers[server].host.clock_rate(now, rate);
             world.count_fault("clock runs too fast or slowly");
@@ -140,11 +162,17 @@ pub fn inject(world: &mut World, server: usize, fault: Fault) {
         Fault::WallJump => {
             let jump = i64::try_from(world.rng.nemesis.below(WALL_JUMP_MAX_MS)).unwrap_or(0);
             let back = world.rng.nemesis.chance(500);
-            world.servers[server].host.wall_jump(if back { -jump } else { jump });
+            world.servers[server]
+                .host
+                .wall_jump(if back { -jump } else { jump });
             world.count_fault("wall clock jumped");
         }
         Fault::ClockGap => {
-            let gap = world.rng.nemesis.around(CLOCK_GAP_MAX / 4).min(CLOCK_GAP_MAX);
+            let gap = world
+                .rng
+                .nemesis
+                .around(CLOCK_GAP_MAX / 4)
+                .min(CLOCK_GAP_MAX);
             world.servers[server].host.clock_gap(gap);
             world.count_fault("monotonic clock jumped");
         }
@@ -166,7 +194,9 @@ fn end_all(world: &mut World, server: usize) {
         network::inject(world, NetworkFault::IsolatedLeader);
         world.network.isolates_next_leader = true;
         let delay = world.rng.nemesis.between(Duration::ZERO, ISOLATED_MAX);
-        world.queue.after(delay, Event::InjectFault(server, Fault::EndOfAll));
+        world
+            .queue
+            .after(delay, Event::InjectFault(server, Fault::EndOfAll));
         return;
     }
     network::heal(world, None);
@@ -178,14 +208,26 @@ fn end_all(world: &mut World, server: usize) {
 
 /// Lets the process die within the next calls of the disk.
 fn arm(world: &mut World, server: usize, power: bool) {
-    let Server { process, host, disk, .. } = &mut world.servers[server];
+    let Server {
+        process,
+        host,
+        disk,
+        ..
+    } = &mut world.servers[server];
     if process.is_none() {
         return;
     }
     let calls = u32::try_from(world.rng.nemesis.below(CALLS_MAX)).unwrap_or(0);
     host.dies_with_power = power;
     disk.state().faults.die_after_calls = Some(calls);
-    world.count_fault_of(server, if power { "power lost at a call" } else { "killed at a call" });
+    world.count_fault_of(
+        server,
+        if power {
+            "power lost at a call"
+        } else {
+            "killed at a call"
+        },
+    );
 }
 
 fn pause(world: &mut World, server: usize) {
@@ -194,7 +236,11 @@ fn pause(world: &mut World, server: usize) {
     if process.is_none() || host.paused_until(now).is_some() {
         return;
     }
-    let length = world.rng.nemesis.around((PAUSE.0 + PAUSE.1) / 6).clamp(PAUSE.0, PAUSE.1);
+    let length = world
+        .rng
+        .nemesis
+        .around((PAUSE.0 + PAUSE.1) / 6)
+        .clamp(PAUSE.0, PAUSE.1);
     host.pause(now, now + length);
     world.count_fault_of(server, "process paused");
 }
@@ -277,6 +323,8 @@ pub fn disable(world: &mut World) {
 pub fn heal_all(world: &mut World) {
     network::heal(world, None);
     for server in 0..world.servers.len() {
-        LASTING_FAULTS.into_iter().for_each(|fault| heal(world, server, fault));
+        LASTING_FAULTS
+            .into_iter()
+            .for_each(|fault| heal(world, server, fault));
     }
 }

@@ -71,7 +71,14 @@ fn send_one(world: &mut World, from: usize, to: usize, bytes: Bytes) -> RuleResu
     *on_way_bytes += delays.iter().flatten().count() * bytes.len();
     resources::on_way(*on_way_bytes)?;
     for delay in delays.into_iter().flatten() {
-        world.queue.after(delay, Event::Deliver { from, to, bytes: bytes.clone() });
+        world.queue.after(
+            delay,
+            Event::Deliver {
+                from,
+                to,
+                bytes: bytes.clone(),
+            },
+        );
     }
     Ok(())
 }
@@ -137,7 +144,9 @@ pub fn deliver(world: &mut World, from: usize, to: usize, bytes: &[u8]) -> RuleR
 /// Begins a fault, which ends the one before.
 pub fn inject(world: &mut World, fault: NetworkFault) {
     let (servers, machines) = (world.servers.len(), world.nodes.len());
-    let leader = world.leader().unwrap_or_else(|| world.rng.nemesis.place(servers));
+    let leader = world
+        .leader()
+        .unwrap_or_else(|| world.rng.nemesis.place(servers));
     let network = &mut world.network;
     network.heal();
     network.fault += 1;
@@ -168,7 +177,9 @@ pub fn inject(world: &mut World, fault: NetworkFault) {
             if let Some(third) = third.filter(|_| rng.chance(500)) {
                 for _ in 0..RESTARTS {
                     let delay = rng.between(Duration::ZERO, RESTARTS_LAST);
-                    world.queue.after(delay, Event::InjectFault(third, Fault::Kill));
+                    world
+                        .queue
+                        .after(delay, Event::InjectFault(third, Fault::Kill));
                 }
             }
         }
@@ -178,12 +189,19 @@ pub fn inject(world: &mut World, fault: NetworkFault) {
         }
         NetworkFault::FlappingLeader => {
             let left = rng.below(FLAPS_MAX);
-            let event = Event::Flap { fault: network.fault, server: leader, left };
+            let event = Event::Flap {
+                fault: network.fault,
+                server: leader,
+                left,
+            };
             world.queue.after(Duration::ZERO, event);
             return;
         }
         NetworkFault::Bad => {
-            network.delay = rng.around(DELAY_MAX / 4).min(DELAY_MAX).max(network.usual_delay);
+            network.delay = rng
+                .around(DELAY_MAX / 4)
+                .min(DELAY_MAX)
+                .max(network.usual_delay);
             network.lost_per_mille = u32::try_from(rng.below(400)).unwrap_or(0);
             network.repeated_per_mille = u32::try_from(rng.below(300)).unwrap_or(0);
         }
@@ -222,7 +240,14 @@ pub fn flap(world: &mut World, fault: u64, server: usize, left: u64) {
     }
     if left > 0 {
         let length = world.rng.nemesis.between(FLAPS.0, FLAPS.1);
-        world.queue.after(length, Event::Flap { fault, server, left: left - 1 });
+        world.queue.after(
+            length,
+            Event::Flap {
+                fault,
+                server,
+                left: left - 1,
+            },
+        );
     }
 }
 

@@ -76,11 +76,24 @@ impl Oracle {
         for entry in &batch.entries {
             self.logs[server].split_off(&entry.index);
             self.logs[server].insert(entry.index, entry.term);
-            let new = || GivenEntry { entry: entry.clone(), given: given.clone() };
-            let first = self.entries.entry((entry.index, entry.term)).or_insert_with(new);
-            hold("a term has one entry at an index", first.entry == *entry, || {
-                format!("entry {} of term {} has two contents", entry.index, entry.term)
-            })?;
+            let new = || GivenEntry {
+                entry: entry.clone(),
+                given: given.clone(),
+            };
+            let first = self
+                .entries
+                .entry((entry.index, entry.term))
+                .or_insert_with(new);
+            hold(
+                "a term has one entry at an index",
+                first.entry == *entry,
+                || {
+                    format!(
+                        "entry {} of term {} has two contents",
+                        entry.index, entry.term
+                    )
+                },
+            )?;
         }
         Ok(())
     }
@@ -97,12 +110,22 @@ impl Oracle {
     ) -> Result<(Arc<CommittedEntry>, bool), Violation> {
         let Some(&term) = self.logs[server].get(&at) else {
             let what = format!("entry {at} was published and given to no disk");
-            return Err(Violation { rule: "publish after the disk", what });
+            return Err(Violation {
+                rule: "publish after the disk",
+                what,
+            });
         };
         if let Some(committed) = self.committed.get(&at) {
-            hold("a committed entry never changes", committed.term == term, || {
-                format!("entry {at} is of term {term} and was of term {}", committed.term)
-            })?;
+            hold(
+                "a committed entry never changes",
+                committed.term == term,
+                || {
+                    format!(
+                        "entry {at} is of term {term} and was of term {}",
+                        committed.term
+                    )
+                },
+            )?;
             return Ok((committed.clone(), false));
         }
         let committed = Arc::new(self.commit(at, term)?);
@@ -115,10 +138,15 @@ impl Oracle {
     /// # Errors
     /// If no server has published this entry.
     pub fn install(&mut self, server: usize, at: u64) -> RuleResult {
-        hold("a snapshot has committed entries", self.committed.contains_key(&at), || {
-            format!("server {server} has a snapshot of {at}, which is not committed")
-        })?;
-        let terms = self.committed.range(..=at).map(|(at, entry)| (*at, entry.term));
+        hold(
+            "a snapshot has committed entries",
+            self.committed.contains_key(&at),
+            || format!("server {server} has a snapshot of {at}, which is not committed"),
+        )?;
+        let terms = self
+            .committed
+            .range(..=at)
+            .map(|(at, entry)| (*at, entry.term));
         self.logs[server].extend(terms);
         Ok(())
     }
@@ -135,11 +163,21 @@ impl Oracle {
         if entry.kind == KIND_COMMAND && !entry.data.is_empty() {
             let (stamp, command) = decode_entry(&entry.data).map_err(|error| {
                 let what = format!("entry {at}: {error}");
-                Violation { rule: "every entry is a write", what }
+                Violation {
+                    rule: "every entry is a write",
+                    what,
+                }
             })?;
-            let is_copy = stamp.origin.is_some_and(|origin| !self.writes.is_first_copy(&origin));
+            let is_copy = stamp
+                .origin
+                .is_some_and(|origin| !self.writes.is_first_copy(&origin));
             if is_copy {
-                return Ok(CommittedEntry { term, given: given.clone(), context, changes });
+                return Ok(CommittedEntry {
+                    term,
+                    given: given.clone(),
+                    context,
+                    changes,
+                });
             }
             if self.model.is_in_standby {
                 standby::committed(at, &command)?;
@@ -149,7 +187,12 @@ impl Oracle {
                 context = Some(self.writes.apply(at, &command, expected)?);
             }
         }
-        Ok(CommittedEntry { term, given: given.clone(), context, changes })
+        Ok(CommittedEntry {
+            term,
+            given: given.clone(),
+            context,
+            changes,
+        })
     }
 
     /// A restart of a server recovered these entries, and its log ends at `last`.
@@ -158,7 +201,10 @@ impl Oracle {
     /// If a recovered entry differs from the one that the disk received.
     pub fn recover(&mut self, server: usize, last: u64, entries: &[LogEntry]) -> RuleResult {
         for entry in entries {
-            let given = self.entries.get(&(entry.index, entry.term)).map(|given| &given.entry);
+            let given = self
+                .entries
+                .get(&(entry.index, entry.term))
+                .map(|given| &given.entry);
             atomic::found(entry, given)?;
             self.logs[server].insert(entry.index, entry.term);
         }

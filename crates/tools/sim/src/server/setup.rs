@@ -121,7 +121,9 @@ impl Setup {
             if rng.chance(QUIET_PER_MILLE) {
                 setup.think *= QUIET_THINK;
             }
-            setup.faults.extend(CLUSTER_FAULTS.into_iter().filter(|_| rng.chance(700)));
+            setup
+                .faults
+                .extend(CLUSTER_FAULTS.into_iter().filter(|_| rng.chance(700)));
             let all = u32::try_from(setup.servers).unwrap_or(1);
             let begins_alone = rng.chance(BEGINS_ALONE_PER_MILLE);
             setup.bootstrap_expect = match rng.chance(500) {

@@ -21,7 +21,12 @@ const STALLED_SYNC: Duration = Duration::from_secs(35);
 pub fn begin(world: &mut World, time: Duration) {
     let servers = world.servers.len();
     let mut server = world.rng.nemesis.place(servers);
-    let kind = world.rng.nemesis.pick(&TROUBLES).copied().unwrap_or(TroubleKind::Hangs);
+    let kind = world
+        .rng
+        .nemesis
+        .pick(&TROUBLES)
+        .copied()
+        .unwrap_or(TroubleKind::Hangs);
     let kind = world.trouble.unwrap_or(kind);
     let (now, machines) = (world.now(), world.nodes.len());
     world.note("trouble", server as u64, format_args!("{kind:?}"));
@@ -37,7 +42,10 @@ pub fn begin(world: &mut World, time: Duration) {
         }
         TroubleKind::StalledDisk => world.servers[server].host.slow_disk = Some(STALLED_CALL),
         TroubleKind::AllDisksSlow => {
-            world.servers.iter_mut().for_each(|server| server.host.fixed_sync = Some(SLOW_SYNC));
+            world
+                .servers
+                .iter_mut()
+                .for_each(|server| server.host.fixed_sync = Some(SLOW_SYNC));
         }
         TroubleKind::MostDisksStalled => {
             let leader = world.leader().unwrap_or(server);
@@ -52,7 +60,9 @@ pub fn begin(world: &mut World, time: Duration) {
         TroubleKind::Mute => world.network.cut((0..machines).map(|peer| (server, peer))),
         TroubleKind::CutLink => {
             let leader = world.leader();
-            let to = leader.filter(|leader| *leader != server).unwrap_or((server + 1) % servers);
+            let to = leader
+                .filter(|leader| *leader != server)
+                .unwrap_or((server + 1) % servers);
             world.network.cut([(server, to)]);
             // A server that does not hear its leader has none.
             if leader == Some(server) {
@@ -60,7 +70,15 @@ pub fn begin(world: &mut World, time: Duration) {
             }
         }
     }
-    let is_shared = matches!(kind, TroubleKind::AllDisksSlow | TroubleKind::MostDisksStalled);
+    let is_shared = matches!(
+        kind,
+        TroubleKind::AllDisksSlow | TroubleKind::MostDisksStalled
+    );
     let serves = is_shared || matches!(kind, TroubleKind::FullDisk | TroubleKind::StalledDisk);
-    world.rules.answered.begin(Trouble { since: now, server, serves, is_shared });
+    world.rules.answered.begin(Trouble {
+        since: now,
+        server,
+        serves,
+        is_shared,
+    });
 }

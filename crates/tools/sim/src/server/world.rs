@@ -93,7 +93,14 @@ impl World {
     /// Schedules an event of the current process of a server.
     pub fn server_after(&mut self, server: usize, delay: Duration, event: ServerEvent) {
         let epoch = self.servers[server].host.epoch;
-        self.queue.after(delay, Event::Server { server, epoch, event });
+        self.queue.after(
+            delay,
+            Event::Server {
+                server,
+                epoch,
+                event,
+            },
+        );
     }
 
     /// A server that leads, as far as it knows.
@@ -103,7 +110,10 @@ impl World {
 
     /// The running time of each server.
     pub fn running_times(&self) -> Arc<[RunningTime]> {
-        self.servers.iter().map(|server| server.host.time()).collect()
+        self.servers
+            .iter()
+            .map(|server| server.host.time())
+            .collect()
     }
 
     /// Adds an event to the trace.

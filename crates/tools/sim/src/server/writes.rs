@@ -62,13 +62,20 @@ const TXN_KEYS: &str = "txn/";
 /// The operation that makes the transaction with this number differ from others.
 pub fn txn_number(number: u64) -> TxnOp {
     let key = Key::from(format!("{TXN_KEYS}{number}").as_str());
-    TxnOp::Kv(KvOp::GetOr(MissingKv { key, ..MissingKv::default() }))
+    TxnOp::Kv(KvOp::GetOr(MissingKv {
+        key,
+        ..MissingKv::default()
+    }))
 }
 
 impl Writes {
     /// A client sends a write.
     pub fn send(&mut self, command: &Command, context: LockContext) {
-        let new = || SentWrite { command: command.clone(), times: 0, context };
+        let new = || SentWrite {
+            command: command.clone(),
+            times: 0,
+            context,
+        };
         self.sent.entry(identity(command)).or_insert_with(new).times += 1;
     }
 
@@ -85,8 +92,13 @@ impl Writes {
     /// # Errors
     /// If it was done.
     pub fn refuse(&mut self, command: &Command) -> RuleResult {
-        let sent = self.sent.get_mut(&identity(command)).filter(|sent| sent.times > 0);
-        hold("a refused write is not done", sent.is_some(), || format!("{command:?} was done"))?;
+        let sent = self
+            .sent
+            .get_mut(&identity(command))
+            .filter(|sent| sent.times > 0);
+        hold("a refused write is not done", sent.is_some(), || {
+            format!("{command:?} was done")
+        })?;
         sent.into_iter().for_each(|sent| sent.times -= 1);
         Ok(())
     }
@@ -137,14 +149,18 @@ impl Writes {
         is_repeatable: bool,
     ) -> Result<Option<u64>, Violation> {
         let id = identity(command);
-        let Some(entries) = self.applied.get(&id) else { return Ok(None) };
+        let Some(entries) = self.applied.get(&id) else {
+            return Ok(None);
+        };
         let in_time = |(at, _): &&(u64, Expected)| *at > after && *at <= published;
         let mut result: RuleResult = Ok(());
         let found = entries.iter().filter(in_time).find(|(at, expected)| {
             result = wrote(*at, expected, outcome);
             result.is_ok()
         });
-        let Some(&(at, _)) = found else { return result.map(|()| None) };
+        let Some(&(at, _)) = found else {
+            return result.map(|()| None);
+        };
         // With equal content, an earlier answer may belong to a later entry.
         if matches!(id, Identity::Number(_)) && !is_repeatable {
             self.applied.remove(&id);
@@ -159,9 +175,11 @@ fn identity(command: &Command) -> Identity {
         | Command::Kv(KvCommand::Lock(set, _) | KvCommand::Unlock(set, _)) => value_number(set),
         Command::Session(SessionCommand::Create(create)) => create.name.parse().ok(),
         Command::Txn(txn) => match txn.ops.last() {
-            Some(TxnOp::Kv(KvOp::GetOr(missing))) => {
-                missing.key.to_string().strip_prefix(TXN_KEYS).and_then(|text| text.parse().ok())
-            }
+            Some(TxnOp::Kv(KvOp::GetOr(missing))) => missing
+                .key
+                .to_string()
+                .strip_prefix(TXN_KEYS)
+                .and_then(|text| text.parse().ok()),
             _ => None,
         },
         _ => None,

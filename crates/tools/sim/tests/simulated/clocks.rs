@@ -16,7 +16,10 @@ fn a_clock_has_its_own_speed_and_stops_during_suspend() {
     let due = host.time_of(secs(24));
     assert!(host.clock(due) >= secs(24) && due <= secs(31));
     host.suspend(secs(20), secs(120));
-    assert_eq!((host.clock(secs(60)), host.clock(secs(130))), (secs(12), secs(24)));
+    assert_eq!(
+        (host.clock(secs(60)), host.clock(secs(130))),
+        (secs(12), secs(24))
+    );
 }
 
 #[test]

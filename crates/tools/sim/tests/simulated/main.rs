@@ -2,7 +2,11 @@
 //! need the simulator's own profile.
 
 #![allow(clippy::print_stdout, reason = "a failed test shows its seed")]
-#![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests count as tests")]
+#![expect(
+    clippy::expect_used,
+    clippy::panic,
+    reason = "helpers of tests count as tests"
+)]
 
 mod clocks;
 mod replicas;

@@ -11,19 +11,37 @@ use tribune_sim::workload::{Scale, WORLDS, WorldName};
 fn check(world: WorldName, seed: u64) -> WorldResult {
     println!("{} SEED={seed}", world.name());
     let (duration, scenario) = (Duration::from_secs(5 * 60), Scenario::default());
-    run(world, seed, Scale { duration, operations: 8_000, scenario }, None)
+    run(
+        world,
+        seed,
+        Scale {
+            duration,
+            operations: 8_000,
+            scenario,
+        },
+        None,
+    )
 }
 
 /// The seeds 1 to 6 of each kind of world.
 static SMALL_WORLDS: LazyLock<Vec<(WorldName, [WorldResult; 6])>> = LazyLock::new(|| {
-    WORLDS.map(|world| (world, [1, 2, 3, 4, 5, 6].map(|seed| check(world, seed)))).into()
+    WORLDS
+        .map(|world| (world, [1, 2, 3, 4, 5, 6].map(|seed| check(world, seed))))
+        .into()
 });
 
 #[test]
 #[ignore = "a long simulation: needs seconds in a debug build"]
 fn the_rules_hold_in_a_tiny_world_of_each_kind() {
-    let scenario = Scenario { servers: Some(3), ..Scenario::default() };
-    let scale = Scale { duration: Duration::from_secs(60), operations: 300, scenario };
+    let scenario = Scenario {
+        servers: Some(3),
+        ..Scenario::default()
+    };
+    let scale = Scale {
+        duration: Duration::from_secs(60),
+        operations: 300,
+        scenario,
+    };
     std::thread::scope(|scope| {
         for world in WORLDS {
             scope.spawn(move || {
@@ -41,7 +59,11 @@ fn the_rules_hold_in_small_worlds() {
     for (world, results) in &*SMALL_WORLDS {
         let mut stats = Stats::default();
         for finished in results {
-            assert_eq!(finished.violation, None, "{world:?}, seed {}", finished.seed);
+            assert_eq!(
+                finished.violation, None,
+                "{world:?}, seed {}",
+                finished.seed
+            );
             stats.add(&finished.stats);
         }
         assert!(stats.acknowledged() > 12_000, "{stats:?}");

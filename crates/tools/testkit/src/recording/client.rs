@@ -30,9 +30,12 @@ impl Client {
     /// Sends the request. An agent that closes the connection gives [`Answer::NoConnection`].
     pub fn send(&self, request: &Request) -> Answer {
         let answer = match request {
-            Request::Http { method, path, headers, body } => {
-                http::request(self.http, method, path, headers, body.as_deref()).map(Answer::Http)
-            }
+            Request::Http {
+                method,
+                path,
+                headers,
+                body,
+            } => http::request(self.http, method, path, headers, body.as_deref()).map(Answer::Http),
             Request::Cli { line, stdin } => self.cli(line, stdin.as_deref().unwrap_or_default()),
             Request::Dig { line } => dns::dig(self.dns, line).map(Answer::Dns),
         };
@@ -44,7 +47,9 @@ impl Client {
         cli.args(split_words(line));
         cli.current_dir(&self.folder);
         cli.env("CONSUL_HTTP_ADDR", self.http.to_string());
-        cli.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        cli.stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut cli = cli.spawn().context("start the command line")?;
         let pid = Pid::from_child(&cli);
         if let Some(mut sink) = cli.stdin.take() {
@@ -60,7 +65,11 @@ impl Client {
         let done = done?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let exit = done.status.code().context("ended by a signal")?;
-        Ok(Answer::Cli { exit, out: text(&done.stdout), err: text(&done.stderr) })
+        Ok(Answer::Cli {
+            exit,
+            out: text(&done.stdout),
+            err: text(&done.stderr),
+        })
     }
 }
 

@@ -33,7 +33,11 @@ pub enum Answer {
 
 /// The differences between a recorded and a real answer; none means equal.
 pub fn compare(exchange: &Exchange, real: &Answer, bindings: &mut Bindings) -> Vec<String> {
-    let mut comparison = Comparison { modes: exchange.modes, bindings, differences: Vec::new() };
+    let mut comparison = Comparison {
+        modes: exchange.modes,
+        bindings,
+        differences: Vec::new(),
+    };
     let recorded = &exchange.answer;
     let first = recorded.first().map_or("", String::as_str);
     match (&exchange.request, real) {
@@ -72,7 +76,11 @@ impl Comparison<'_> {
     fn fits(&mut self, compare: impl FnOnce(&mut Comparison<'_>)) -> bool {
         let mut bindings = self.bindings.clone();
         let (modes, differences) = (self.modes, Vec::new());
-        let mut attempt = Comparison { modes, bindings: &mut bindings, differences };
+        let mut attempt = Comparison {
+            modes,
+            bindings: &mut bindings,
+            differences,
+        };
         compare(&mut attempt);
         let fits = attempt.differences.is_empty();
         if fits {
@@ -140,9 +148,14 @@ impl Comparison<'_> {
         }
         let mut is_json = false;
         for line in head.iter().skip(1) {
-            let (name, value) = line.split_once(": ").unwrap_or((line.trim_end_matches(':'), ""));
+            let (name, value) = line
+                .split_once(": ")
+                .unwrap_or((line.trim_end_matches(':'), ""));
             is_json |= name == "Content-Type" && value.contains("json");
-            let named = real.headers.iter().filter(|(real, _)| real.eq_ignore_ascii_case(name));
+            let named = real
+                .headers
+                .iter()
+                .filter(|(real, _)| real.eq_ignore_ascii_case(name));
             let values: Vec<&str> = named.map(|(_, value)| value.as_str()).collect();
             match values.is_empty() {
                 true => self.note(format!("header {name}: missing, expected {value}")),
@@ -168,7 +181,10 @@ impl Comparison<'_> {
         let first = recorded.first().map_or("", String::as_str);
         if first != format!("exit {exit}") {
             let said = format!("{out}{err}");
-            self.note(format!("expected {first}, got exit {exit} {:?}", said.trim_end()));
+            self.note(format!(
+                "expected {first}, got exit {exit} {:?}",
+                said.trim_end()
+            ));
         }
         if self.modes.status || recorded.iter().any(|line| is_of_another_decoder(line)) {
             return;
@@ -204,8 +220,11 @@ impl Comparison<'_> {
         let (missing, free) = self.claim(recorded, real, |attempt, recorded, real| {
             attempt.text(name, recorded.as_ref(), real.as_ref());
         });
-        missing.iter().for_each(|line| self.note(format!("{name}: missing {line:?}")));
-        free.iter().for_each(|line| self.note(format!("{name}: not recorded {line:?}")));
+        missing
+            .iter()
+            .for_each(|line| self.note(format!("{name}: missing {line:?}")));
+        free.iter()
+            .for_each(|line| self.note(format!("{name}: not recorded {line:?}")));
     }
 
     fn dns(&mut self, recorded: &[String], real: &[String]) {
@@ -252,12 +271,20 @@ impl Comparison<'_> {
             // `1` and `1.0` are one value.
             (Value::Number(a), Value::Number(b))
                 if (a.is_f64() || b.is_f64()) && a.as_f64() == b.as_f64() => {}
-            _ => self.note(format!("{at}: expected {}, got {}", short(recorded), short(real))),
+            _ => self.note(format!(
+                "{at}: expected {}, got {}",
+                short(recorded),
+                short(real)
+            )),
         }
     }
 
     fn json_text(&mut self, at: &str, recorded: &str, real: &Value) {
-        let recorded_type = if at.ends_with(DEVIATION) { "<float>" } else { recorded };
+        let recorded_type = if at.ends_with(DEVIATION) {
+            "<float>"
+        } else {
+            recorded
+        };
         if self.modes.types
             && let Some(fits) = fits_type(recorded_type, real)
         {
@@ -281,7 +308,10 @@ impl Comparison<'_> {
         let mut seen = Vec::new();
         for (key, value) in recorded {
             // A key may contain a placeholder. It stands for any matching key that is still free.
-            let unclaimed = || real.keys().filter(|candidate| !recorded.contains_key(*candidate));
+            let unclaimed = || {
+                real.keys()
+                    .filter(|candidate| !recorded.contains_key(*candidate))
+            };
             let found = real.get_key_value(key).or_else(|| {
                 let fits = |real: &&String| pattern::matches(key, real, self.bindings).is_ok();
                 real.get_key_value(unclaimed().find(fits)?)
@@ -324,7 +354,11 @@ impl Comparison<'_> {
                 let differences = free.iter().map(|real| {
                     let (modes, mut bindings) = (self.modes, self.bindings.clone());
                     let differences = Vec::new();
-                    let mut attempt = Comparison { modes, bindings: &mut bindings, differences };
+                    let mut attempt = Comparison {
+                        modes,
+                        bindings: &mut bindings,
+                        differences,
+                    };
                     attempt.json(at, element, real);
                     attempt.differences
                 });
@@ -360,7 +394,9 @@ fn dns_sections(lines: &[String]) -> (Vec<&str>, Sections<'_>) {
 
 /// The error texts of Go's decoder differ from ours.
 fn is_of_another_decoder(text: &str) -> bool {
-    ["json: ", "strconv.", "Go struct field"].iter().any(|mark| text.contains(mark))
+    ["json: ", "strconv.", "Go struct field"]
+        .iter()
+        .any(|mark| text.contains(mark))
 }
 
 /// Lines without the empty ones at the end. The width of ids moves columns, so a run of blanks

@@ -32,7 +32,11 @@ struct Question {
 pub fn dig(to: SocketAddr, line: &str) -> Result<Vec<String>> {
     let question = Question::parse(line)?;
     let bytes = question.message()?.to_vec().context("write the question")?;
-    let answer = if question.tcp { by_tcp(to, &bytes)? } else { by_udp(to, &bytes)? };
+    let answer = if question.tcp {
+        by_tcp(to, &bytes)?
+    } else {
+        by_udp(to, &bytes)?
+    };
     let message = Message::from_vec(&answer).context("read the answer")?;
     if message.metadata.id != QUESTION_ID {
         bail!("the answer has the id {}", message.metadata.id);
@@ -59,7 +63,10 @@ impl Question {
             question.kind = "PTR".to_owned();
         } else {
             question.name = first.to_owned();
-            question.kind = words.next().context("a question without a type")?.to_owned();
+            question.kind = words
+                .next()
+                .context("a question without a type")?
+                .to_owned();
         }
         for word in words {
             question.option(word)?;
@@ -88,8 +95,12 @@ impl Question {
     }
 
     fn message(&self) -> Result<Message> {
-        let labels: Vec<&[u8]> =
-            self.name.split('.').filter(|label| !label.is_empty()).map(str::as_bytes).collect();
+        let labels: Vec<&[u8]> = self
+            .name
+            .split('.')
+            .filter(|label| !label.is_empty())
+            .map(str::as_bytes)
+            .collect();
         let mut name = Name::from_labels(labels)?;
         name.set_fqdn(true);
         let mut query = Query::query(name, self.kind.parse::<RecordType>()?);
@@ -112,7 +123,11 @@ impl Question {
 }
 
 fn by_udp(to: SocketAddr, question: &[u8]) -> Result<Vec<u8>> {
-    let socket = UdpSocket::bind(if to.is_ipv4() { "127.0.0.1:0" } else { "[::1]:0" })?;
+    let socket = UdpSocket::bind(if to.is_ipv4() {
+        "127.0.0.1:0"
+    } else {
+        "[::1]:0"
+    })?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.connect(to)?;
     socket.send(question)?;
@@ -130,14 +145,18 @@ fn by_tcp(to: SocketAddr, question: &[u8]) -> Result<Vec<u8>> {
     let mut length = [0; 2];
     stream.read_exact(&mut length).context("no answer by TCP")?;
     let mut answer = vec![0; usize::from(u16::from_be_bytes(length))];
-    stream.read_exact(&mut answer).context("the answer by TCP is cut short")?;
+    stream
+        .read_exact(&mut answer)
+        .context("the answer by TCP is cut short")?;
     Ok(answer)
 }
 
 /// The answer in the format of a transcript.
 fn lines(message: &Message) -> Vec<String> {
-    let mut lines =
-        vec![format!("status {}", format!("{:?}", message.metadata.response_code).to_uppercase())];
+    let mut lines = vec![format!(
+        "status {}",
+        format!("{:?}", message.metadata.response_code).to_uppercase()
+    )];
     let flags = [
         ("qr", message.metadata.message_type == MessageType::Response),
         ("aa", message.metadata.authoritative),
@@ -147,13 +166,20 @@ fn lines(message: &Message) -> Vec<String> {
         ("ad", message.metadata.authentic_data),
         ("cd", message.metadata.checking_disabled),
     ];
-    let set: Vec<&str> = flags.iter().filter(|(_, set)| *set).map(|(name, _)| *name).collect();
+    let set: Vec<&str> = flags
+        .iter()
+        .filter(|(_, set)| *set)
+        .map(|(name, _)| *name)
+        .collect();
     lines.push(format!("flags {}", set.join(" ")));
     if let Some(edns) = &message.edns {
         lines.push(format!("edns udp {}", edns.max_payload()));
         if let Some(EdnsOption::Subnet(subnet)) = edns.option(EdnsCode::Subnet) {
             let (address, source) = (subnet.addr(), subnet.source_prefix());
-            lines.push(format!("subnet {address}/{source}/{}", subnet.scope_prefix()));
+            lines.push(format!(
+                "subnet {address}/{source}/{}",
+                subnet.scope_prefix()
+            ));
         }
     }
     lines.push("question".to_owned());
@@ -181,8 +207,13 @@ fn record(record: &Record) -> String {
 }
 
 fn data(data: &RData) -> String {
-    let RData::TXT(txt) = data else { return data.to_string() };
-    let quoted = txt.txt_data.iter().map(|text| format!("\"{}\"", String::from_utf8_lossy(text)));
+    let RData::TXT(txt) = data else {
+        return data.to_string();
+    };
+    let quoted = txt
+        .txt_data
+        .iter()
+        .map(|text| format!("\"{}\"", String::from_utf8_lossy(text)));
     quoted.collect::<Vec<_>>().join(" ")
 }
 
@@ -216,15 +247,24 @@ mod tests {
         assert_eq!(question, expected);
         let message = Message::from_vec(&question.message().unwrap().to_vec().unwrap()).unwrap();
         assert_eq!(message.queries[0].name().to_ascii(), "A.x.");
-        assert_eq!(Question::parse("-x 127.0.0.1").unwrap().name, "1.0.0.127.in-addr.arpa.");
+        assert_eq!(
+            Question::parse("-x 127.0.0.1").unwrap().name,
+            "1.0.0.127.in-addr.arpa."
+        );
         let six = Question::parse("-x ::1").unwrap().name;
-        assert!(six.starts_with("1.0.0.0.0.") && six.ends_with(".0.ip6.arpa."), "{six}");
+        assert!(
+            six.starts_with("1.0.0.0.0.") && six.ends_with(".0.ip6.arpa."),
+            "{six}"
+        );
         assert!(Question::parse("a. A +nosuch").is_err());
     }
 
     #[test]
     fn an_answer_is_written_as_a_transcript_has_it() {
-        let mut message = Question::parse("_a._tcp.X. SRV +edns=0").unwrap().message().unwrap();
+        let mut message = Question::parse("_a._tcp.X. SRV +edns=0")
+            .unwrap()
+            .message()
+            .unwrap();
         message.metadata.message_type = MessageType::Response;
         message.metadata.authoritative = true;
         message.metadata.response_code = ResponseCode::NXDomain;

@@ -28,7 +28,11 @@ impl Bindings {
     /// Ends the comparison of one answer. It keeps the new values, permanently if the answer was
     /// correct.
     pub fn end_answer(&mut self, was_equal: bool) {
-        let kept = if was_equal { &mut self.known } else { &mut self.doubted };
+        let kept = if was_equal {
+            &mut self.known
+        } else {
+            &mut self.doubted
+        };
         kept.append(&mut self.new);
     }
 
@@ -38,7 +42,11 @@ impl Bindings {
         let mut unknown = Vec::new();
         let filled = PLACEHOLDER.replace_all(text, |found: &Captures<'_>| {
             let name = &found[0];
-            let value = self.known.get(name).or_else(|| self.doubted.get(name)).cloned();
+            let value = self
+                .known
+                .get(name)
+                .or_else(|| self.doubted.get(name))
+                .cloned();
             value.or_else(|| self.port(name)).unwrap_or_else(|| {
                 unknown.push(name.to_owned());
                 name.to_owned()
@@ -59,7 +67,9 @@ impl Bindings {
         if name.starts_with("<i") && index(value) <= 1 {
             return Err(format!("expected {name}, got {value}"));
         }
-        let Some((kind, number)) = numbered(name) else { return Ok(()) };
+        let Some((kind, number)) = numbered(name) else {
+            return Ok(());
+        };
         for (other, bound) in self.known.iter().chain(&self.new) {
             if other == name && bound != value {
                 return Err(format!("{name} was {bound}, now {value}"));
@@ -72,8 +82,14 @@ impl Bindings {
                 return Err(format!("{name} is the same as {other}: {value}"));
             }
             if kind == "i" && other_number.cmp(&number) != index(bound).cmp(&index(value)) {
-                let relation = if other_number < number { "above" } else { "below" };
-                return Err(format!("{name} = {value} must be {relation} {other} = {bound}"));
+                let relation = if other_number < number {
+                    "above"
+                } else {
+                    "below"
+                };
+                return Err(format!(
+                    "{name} = {value} must be {relation} {other} = {bound}"
+                ));
             }
         }
         self.new.insert(name.to_owned(), value.to_owned());
@@ -81,7 +97,10 @@ impl Bindings {
     }
 
     fn port(&self, name: &str) -> Option<String> {
-        let name = name.strip_prefix("<port-")?.strip_suffix('>')?.replace('-', "_");
+        let name = name
+            .strip_prefix("<port-")?
+            .strip_suffix('>')?
+            .replace('-', "_");
         self.ports.get(name.as_str()).map(u16::to_string)
     }
 }
@@ -95,7 +114,9 @@ fn numbered(name: &str) -> Option<(&str, u32)> {
 
 /// Whether the whole text is one placeholder.
 pub fn is_placeholder(text: &str) -> bool {
-    PLACEHOLDER.find(text).is_some_and(|found| found.len() == text.len())
+    PLACEHOLDER
+        .find(text)
+        .is_some_and(|found| found.len() == text.len())
 }
 
 /// Matches a recorded text against a real one and stores the values of its placeholders. Each value
@@ -146,7 +167,10 @@ fn compiled(expression: &str) -> Result<Rc<Regex>, regex::Error> {
 
 /// The possible values of a placeholder.
 fn allowed(name: &str) -> &'static str {
-    match name.trim_matches(['<', '>']).trim_end_matches(|c: char| c.is_ascii_digit()) {
+    match name
+        .trim_matches(['<', '>'])
+        .trim_end_matches(|c: char| c.is_ascii_digit())
+    {
         "uuid-" => "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}",
         "hash-" | "host" | "snapshot" => r"\S+?",
         // In the format of the API (`2024-05-06T07:08:09Z`) or of Go.
@@ -194,9 +218,17 @@ mod tests {
         check("<index>", "1", Err("expected"));
         check("id <uuid-1>.", &format!("id {uuid}."), Ok(()));
         check("id <uuid-1>.", "id 1111.", Err("expected"));
-        check("<uuid-1> <uuid-2>", &format!("{uuid} {uuid}"), Err("the same as"));
+        check(
+            "<uuid-1> <uuid-2>",
+            &format!("{uuid} {uuid}"),
+            Err("the same as"),
+        );
         check("127.0.0.1:<port-http>", "127.0.0.1:8500", Ok(()));
-        check("127.0.0.1:<port-http>", "127.0.0.1:8501", Err("<port-http> (Some(\"8500\"))"));
+        check(
+            "127.0.0.1:<port-http>",
+            "127.0.0.1:8501",
+            Err("<port-http> (Some(\"8500\"))"),
+        );
         check("<time> x", "2024-05-06T07:08:09.1Z x", Ok(()));
         check("<time>", "yesterday", Err("expected"));
         check("Consul v1.23.0-dev", "Consul v2.1.0", Ok(()));

@@ -46,9 +46,19 @@ pub struct Modes {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    Http { method: String, path: String, headers: Vec<(String, String)>, body: Option<String> },
-    Cli { line: String, stdin: Option<String> },
-    Dig { line: String },
+    Http {
+        method: String,
+        path: String,
+        headers: Vec<(String, String)>,
+        body: Option<String>,
+    },
+    Cli {
+        line: String,
+        stdin: Option<String>,
+    },
+    Dig {
+        line: String,
+    },
 }
 
 impl Request {
@@ -70,15 +80,24 @@ impl Request {
             text
         };
         let filled = match self {
-            Self::Http { method, path, headers, body } => Self::Http {
+            Self::Http {
+                method,
+                path,
+                headers,
+                body,
+            } => Self::Http {
                 method: method.clone(),
                 path: fill(path),
-                headers: headers.iter().map(|(name, value)| (name.clone(), fill(value))).collect(),
+                headers: headers
+                    .iter()
+                    .map(|(name, value)| (name.clone(), fill(value)))
+                    .collect(),
                 body: body.as_deref().map(&mut fill),
             },
-            Self::Cli { line, stdin } => {
-                Self::Cli { line: fill(line), stdin: stdin.as_deref().map(&mut fill) }
-            }
+            Self::Cli { line, stdin } => Self::Cli {
+                line: fill(line),
+                stdin: stdin.as_deref().map(&mut fill),
+            },
             Self::Dig { line } => Self::Dig { line: fill(line) },
         };
         (filled, unknown)
@@ -89,7 +108,10 @@ impl Transcript {
     /// # Errors
     /// The text is not a transcript.
     pub fn parse(name: &str, text: &str) -> Result<Self> {
-        let mut transcript = Self { name: name.to_owned(), ..Self::default() };
+        let mut transcript = Self {
+            name: name.to_owned(),
+            ..Self::default()
+        };
         let mut block = Vec::new();
         // A last empty line closes the last block.
         for (at, line) in text.lines().chain([""]).enumerate() {
@@ -97,7 +119,9 @@ impl Transcript {
                 block.push((at + 1, line));
                 continue;
             }
-            transcript.block(&block).with_context(|| format!("{name}.txt"))?;
+            transcript
+                .block(&block)
+                .with_context(|| format!("{name}.txt"))?;
             block.clear();
         }
         Ok(transcript)
@@ -113,7 +137,9 @@ impl Transcript {
             let (mark, rest) = split_mark(line);
             match mark {
                 '#' => {}
-                '@' => self.directive(rest).with_context(|| format!("line {number}"))?,
+                '@' => self
+                    .directive(rest)
+                    .with_context(|| format!("line {number}"))?,
                 '|' => match self.files.last_mut() {
                     Some((_, text)) => {
                         text.push_str(rest);
@@ -136,7 +162,14 @@ impl Transcript {
         }
         let request = parse_request(&request).with_context(|| format!("line {start}"))?;
         let number = self.exchanges.len() + 1;
-        self.exchanges.push(Exchange { number, line: start, wait, modes, request, answer });
+        self.exchanges.push(Exchange {
+            number,
+            line: start,
+            wait,
+            modes,
+            request,
+            answer,
+        });
         Ok(())
     }
 
@@ -178,10 +211,16 @@ fn split_mark(line: &str) -> (char, &str) {
 
 fn parse_request(lines: &[&str]) -> Result<Request> {
     let first = lines.first().copied().unwrap_or_default();
-    let body_at = lines.iter().skip(1).position(|line| line.is_empty()).map(|at| at + 1);
+    let body_at = lines
+        .iter()
+        .skip(1)
+        .position(|line| line.is_empty())
+        .map(|at| at + 1);
     let body = body_at.map(|at| lines[at + 1..].join("\n"));
     if let Some(line) = first.strip_prefix("DIG ") {
-        return Ok(Request::Dig { line: line.to_owned() });
+        return Ok(Request::Dig {
+            line: line.to_owned(),
+        });
     }
     if first == "CLI" || first.starts_with("CLI ") {
         let line = first.trim_start_matches("CLI").trim_start().to_owned();
@@ -193,7 +232,12 @@ fn parse_request(lines: &[&str]) -> Result<Request> {
         let (name, value) = line.split_once(':').context("a header without a colon")?;
         headers.push((name.to_owned(), value.trim().to_owned()));
     }
-    Ok(Request::Http { method: method.to_owned(), path: path.to_owned(), headers, body })
+    Ok(Request::Http {
+        method: method.to_owned(),
+        path: path.to_owned(),
+        headers,
+        body,
+    })
 }
 
 /// Splits a command line as a shell does: at blanks that are not within quotes.
@@ -257,7 +301,10 @@ mod tests {
         assert_eq!(t.args, ["-x", "b c"]);
         assert_eq!(t.files, [("v.txt".to_owned(), "one\n\n".to_owned())]);
         let first = &t.exchanges[0];
-        assert_eq!((first.number, first.line, first.wait.as_millis()), (1, 12, 500));
+        assert_eq!(
+            (first.number, first.line, first.wait.as_millis()),
+            (1, 12, 500)
+        );
         assert!(first.modes.types && first.modes.noindex && !first.modes.status);
         let request = Request::Http {
             method: "PUT".into(),
@@ -269,9 +316,17 @@ mod tests {
         assert_eq!(first.answer, ["200", "A: b", "", "x"]);
         assert_eq!(
             t.exchanges[1].request,
-            Request::Cli { line: "kv get \"\"".into(), stdin: None }
+            Request::Cli {
+                line: "kv get \"\"".into(),
+                stdin: None
+            }
         );
-        assert_eq!(t.exchanges[2].request, Request::Dig { line: "a. A +tcp".into() });
+        assert_eq!(
+            t.exchanges[2].request,
+            Request::Dig {
+                line: "a. A +tcp".into()
+            }
+        );
     }
 
     #[test]
@@ -284,7 +339,10 @@ mod tests {
 
     #[test]
     fn repetitions_are_written_out_and_other_dollars_stay() {
-        assert_eq!(expand("[${rep 2 <{\"a\":{}},>}x]"), "[{\"a\":{}},{\"a\":{}},x]");
+        assert_eq!(
+            expand("[${rep 2 <{\"a\":{}},>}x]"),
+            "[{\"a\":{}},{\"a\":{}},x]"
+        );
         assert_eq!(expand("${value.user} ${rep x"), "${value.user} ${rep x");
     }
 

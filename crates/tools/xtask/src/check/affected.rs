@@ -69,7 +69,9 @@ pub fn select<'a>(packages: &'a [Package], files: &[&str]) -> Selection<'a> {
         for (_, package, filter) in READERS.iter().filter(|(path, ..)| file.starts_with(path)) {
             add(package, filter);
         }
-        rebuilt(packages, file).into_iter().for_each(|package| add(package, ALL));
+        rebuilt(packages, file)
+            .into_iter()
+            .for_each(|package| add(package, ALL));
     }
     selection
 }
@@ -80,20 +82,28 @@ pub fn linted<'a>(packages: &'a [Package], files: &[&str]) -> Vec<&'a str> {
         Some(owner) => owner.name == package.name,
         None => !is_outside_the_build(file),
     };
-    let changed = packages.iter().filter(|package| files.iter().any(|it| contains(package, it)));
+    let changed = packages
+        .iter()
+        .filter(|package| files.iter().any(|it| contains(package, it)));
     changed.map(|package| &*package.name).collect()
 }
 
 /// True if a test runs the commands in this file.
 pub fn is_page(file: &str) -> bool {
-    READERS.iter().any(|(path, _, tests)| *tests == "manual::" && file.starts_with(path))
+    READERS
+        .iter()
+        .any(|(path, _, tests)| *tests == "manual::" && file.starts_with(path))
 }
 
 /// The packages whose code or tests contain this file.
 fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
     let Some(owner) = owner(packages, file) else {
         let is_known = is_outside_the_build(file);
-        return packages.iter().filter(|_| !is_known).map(|package| &*package.name).collect();
+        return packages
+            .iter()
+            .filter(|_| !is_known)
+            .map(|package| &*package.name)
+            .collect();
     };
     let mut found = vec![owner.name.as_str()];
     if file.contains("/tests/") || file.ends_with("tests.rs") {
@@ -101,7 +111,10 @@ fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
     }
     while let Some(user) = packages.iter().find(|package| {
         !found.contains(&&*package.name)
-            && package.dependencies.iter().any(|used| found.contains(&&*used.name))
+            && package
+                .dependencies
+                .iter()
+                .any(|used| found.contains(&&*used.name))
     }) {
         found.push(&user.name);
     }
@@ -110,8 +123,14 @@ fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
 
 fn owner<'a>(packages: &'a [Package], file: &str) -> Option<&'a Package> {
     let is_embedded = UI_FILES.iter().any(|path| file.starts_with(path));
-    let path = workspace::root().join(if is_embedded { "crates/agent/http-api" } else { file });
-    packages.iter().find(|package| path.starts_with(package.folder()))
+    let path = workspace::root().join(if is_embedded {
+        "crates/agent/http-api"
+    } else {
+        file
+    });
+    packages
+        .iter()
+        .find(|package| path.starts_with(package.folder()))
 }
 
 fn is_outside_the_build(file: &str) -> bool {
@@ -126,9 +145,17 @@ const READERS: &[(&str, &str, &str)] = &[
     ("docs/user/rust.md", "tribune-client", ALL),
     ("docs/user/operating.md", "tribune-config", "table::"),
     ("docs/compat.md", "tribune-http-endpoints", "routes::"),
-    ("docs/compat.md", "tribune", "command_line::the_table_in_the_docs"),
+    (
+        "docs/compat.md",
+        "tribune",
+        "command_line::the_table_in_the_docs",
+    ),
     ("crates/", "tribune-config", "tests::used::"),
-    ("crates/core/api/tests/json_types/schema/", "tribune-http-endpoints", "fields::"),
+    (
+        "crates/core/api/tests/json_types/schema/",
+        "tribune-http-endpoints",
+        "fields::",
+    ),
     ("crates/tribune/tests/compat/", "tribune-dns", ALL),
 ];
 
@@ -158,7 +185,9 @@ mod tests {
             targets: Vec::new(),
             name: name.to_owned(),
             manifest_path: workspace::root().join(format!("crates/{folder}/Cargo.toml")),
-            dependencies: vec![Dependency { name: format!("tribune-{used}") }],
+            dependencies: vec![Dependency {
+                name: format!("tribune-{used}"),
+            }],
         };
         let all = [
             ("tribune", "tribune", "http-endpoints"),
@@ -191,13 +220,22 @@ mod tests {
                 "tribune config/tests::used:: http-endpoints xtask",
             ),
             (&["crates/core/state/src/lib.rs"], everything),
-            (&["crates/core/state/src/tests.rs"], "config/tests::used:: state xtask"),
-            (&["docs/user/checks.md", "README.md"], "tribune/manual:: xtask"),
+            (
+                &["crates/core/state/src/tests.rs"],
+                "config/tests::used:: state xtask",
+            ),
+            (
+                &["docs/user/checks.md", "README.md"],
+                "tribune/manual:: xtask",
+            ),
             (
                 &["README.md", "ui/src/app.js", "docs/compat.md"],
                 "tribune http-api http-endpoints xtask",
             ),
-            (&["CHANGELOG.md", ".ci/run", "tests/programs/conftest.py"], "xtask"),
+            (
+                &["CHANGELOG.md", ".ci/run", "tests/programs/conftest.py"],
+                "xtask",
+            ),
             (&["Cargo.lock"], everything),
             (&["unknown/file"], everything),
             (&[], ""),

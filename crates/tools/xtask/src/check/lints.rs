@@ -20,14 +20,18 @@ pub struct Lints<'a> {
 impl<'a> Lints<'a> {
     pub fn new(packages: Vec<&'a Package>, folder: PathBuf) -> Result<Self> {
         workspace::empty_folder(&folder)?;
-        packages.iter().try_for_each(|package| fs::create_dir(folder.join(&package.name)))?;
+        packages
+            .iter()
+            .try_for_each(|package| fs::create_dir(folder.join(&package.name)))?;
         Ok(Lints { packages, folder })
     }
 
     /// Cargo rebuilds nothing because of this wrapper.
     pub fn add_to(&self, build: &mut Command) {
         let wrapper = workspace::root().join(".ci/rustc-after-clippy");
-        build.env("RUSTC_WRAPPER", wrapper).env("LINTED", &self.folder);
+        build
+            .env("RUSTC_WRAPPER", wrapper)
+            .env("LINTED", &self.folder);
     }
 
     /// The packages with a changed build script, or with a target that the build did not lint.
@@ -39,7 +43,12 @@ impl<'a> Lints<'a> {
             };
             accepted < package.sources().filter(is_needed).count()
         };
-        self.packages.iter().copied().filter(is_missed).map(|package| &*package.name).collect()
+        self.packages
+            .iter()
+            .copied()
+            .filter(is_missed)
+            .map(|package| &*package.name)
+            .collect()
     }
 }
 
@@ -48,14 +57,27 @@ mod tests {
     use super::*;
 
     #[test]
-    #[cfg_attr(tribune_portable, ignore = "needs cargo, which does not start in `.ci/like-a-mac`")]
+    #[cfg_attr(
+        tribune_portable,
+        ignore = "needs cargo, which does not start in `.ci/like-a-mac`"
+    )]
     fn a_package_is_missed_until_clippy_has_accepted_all_its_targets() {
         let (packages, folder) = (Package::all().unwrap(), tempfile::tempdir().unwrap());
-        let http = packages.iter().filter(|package| package.name == "tribune-http-api").collect();
+        let http = packages
+            .iter()
+            .filter(|package| package.name == "tribune-http-api")
+            .collect();
         let lints = Lints::new(http, folder.path().to_owned()).unwrap();
         assert_eq!(lints.missed(&[]), ["tribune-http-api"]);
         fs::write(folder.path().join("tribune-http-api/lib.rmeta"), "").unwrap();
-        assert!(lints.missed(&["crates/agent/http-api/src/lib.rs"]).is_empty());
-        assert_eq!(lints.missed(&["crates/agent/http-api/build.rs"]), ["tribune-http-api"]);
+        assert!(
+            lints
+                .missed(&["crates/agent/http-api/src/lib.rs"])
+                .is_empty()
+        );
+        assert_eq!(
+            lints.missed(&["crates/agent/http-api/build.rs"]),
+            ["tribune-http-api"]
+        );
     }
 }

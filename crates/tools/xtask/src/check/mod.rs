@@ -29,16 +29,27 @@ pub fn run(options: &Options) -> Result<()> {
     let (started, changed) = (Instant::now(), changed_files(&options.since)?);
     let files: Vec<&str> = changed.split_terminator('\0').collect();
     if files.is_empty() {
-        println!("check: nothing differs from {}; --since names another commit", options.since);
+        println!(
+            "check: nothing differs from {}; --since names another commit",
+            options.since
+        );
         return Ok(());
     }
     let packages = Package::all()?;
     let selection = affected::select(&packages, &files);
-    println!("check: testing {}", Vec::from_iter(selection.keys().copied()).join(", "));
+    println!(
+        "check: testing {}",
+        Vec::from_iter(selection.keys().copied()).join(", ")
+    );
     let style: [fn() -> Result<()>; 2] = [steps::check_format, tidy::run];
-    parallel::map(&style, 2, |check| check()).into_iter().collect::<Result<()>>()?;
+    parallel::map(&style, 2, |check| check())
+        .into_iter()
+        .collect::<Result<()>>()?;
     let names = affected::linted(&packages, &files);
-    let linted = packages.iter().filter(|package| names.contains(&&*package.name)).collect();
+    let linted = packages
+        .iter()
+        .filter(|package| names.contains(&&*package.name))
+        .collect();
     let lints = Lints::new(linted, workspace::target().join("linted"))?;
     let results = build_and_test(&packages, &selection, &lints, &files);
     let failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
@@ -64,7 +75,11 @@ fn build_and_test(
     let queued = Mutex::new(queued);
     let next = || queued.lock().ok()?.recv().ok();
     thread::scope(|scope| {
-        let work = || std::iter::from_fn(next).map(|job| job.run()).collect::<Vec<_>>();
+        let work = || {
+            std::iter::from_fn(next)
+                .map(|job| job.run())
+                .collect::<Vec<_>>()
+        };
         let mut workers: Vec<_> = (0..parallel::cores()).map(|_| scope.spawn(work)).collect();
         let (mut later, mut has_examples) = (Vec::new(), false);
         let built = TestProgram::build(packages, selection, lints, |program| {
@@ -108,7 +123,15 @@ fn tests_pages(files: &[&str]) -> bool {
 
 /// Each path ends with a zero byte. A moved file counts in both places.
 fn changed_files(since: &str) -> Result<String> {
-    let diff = ["diff", "-z", "--name-only", "--no-renames", "--end-of-options", since, "--"];
+    let diff = [
+        "diff",
+        "-z",
+        "--name-only",
+        "--no-renames",
+        "--end-of-options",
+        since,
+        "--",
+    ];
     let new = workspace::git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
     Ok(workspace::git(&diff)? + &new)
 }
@@ -148,17 +171,30 @@ impl Job<'_> {
             command.env("RUST_TEST_THREADS", parallel::cores().to_string());
         }
         let mut output = || command.stdin(Stdio::null()).output();
-        let output = if is_urgent { output() } else { parallel::in_background(output) };
+        let output = if is_urgent {
+            output()
+        } else {
+            parallel::in_background(output)
+        };
         let output = output.with_context(|| format!("cannot start {name}"))?;
         let text = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {
-            println!("== {name}\n{text}{}", String::from_utf8_lossy(&output.stderr));
+            println!(
+                "== {name}\n{text}{}",
+                String::from_utf8_lossy(&output.stderr)
+            );
         }
         ensure!(output.status.success(), "{name} failed");
-        let results = text.lines().filter_map(|line| line.strip_prefix("test result: ok. "));
+        let results = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("test result: ok. "));
         let counts = results.flat_map(|result| result.split("; ").take(3));
         let counts: Vec<_> = counts.filter(|count| !count.starts_with("0 ")).collect();
-        println!("{name:<20} {:>3} s  {}", started.elapsed().as_secs(), counts.join(", "));
+        println!(
+            "{name:<20} {:>3} s  {}",
+            started.elapsed().as_secs(),
+            counts.join(", ")
+        );
         Ok(())
     }
 }

@@ -42,10 +42,13 @@ impl<'a> TestProgram<'a> {
         lints.add_to(&mut cargo);
         let mut cargo = cargo.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
         let selected = |message: &Value| {
-            let path =
-                message["executable"].as_str().filter(|_| message["profile"]["test"] == true);
+            let path = message["executable"]
+                .as_str()
+                .filter(|_| message["profile"]["test"] == true);
             let manifest = message["manifest_path"].as_str()?;
-            let package = packages.iter().find(|package| package.manifest_path == *manifest)?;
+            let package = packages
+                .iter()
+                .find(|package| package.manifest_path == *manifest)?;
             Some(TestProgram {
                 name: message["target"]["name"].as_str()?.to_owned(),
                 has_examples: message["target"]["doctest"] == true,
@@ -67,16 +70,24 @@ impl<'a> TestProgram<'a> {
             has_binary |=
                 message["target"]["name"] == "tribune" && message["profile"]["test"] == false;
             waiting.extend(selected(&message));
-            waiting.extract_if(.., |it| has_binary || it.name != "cluster").for_each(&mut ready);
+            waiting
+                .extract_if(.., |it| has_binary || it.name != "cluster")
+                .for_each(&mut ready);
         }
-        ensure!(cargo.wait()?.success() && complaints.is_empty(), "see the messages above");
+        ensure!(
+            cargo.wait()?.success() && complaints.is_empty(),
+            "see the messages above"
+        );
         Ok(())
     }
 
     /// The command that runs it as cargo does.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let (mut command, folder) = (Command::new(&self.path), self.package.folder());
-        command.current_dir(folder).env("CARGO_MANIFEST_DIR", folder).env("INSTA_UPDATE", "no");
+        command
+            .current_dir(folder)
+            .env("CARGO_MANIFEST_DIR", folder)
+            .env("INSTA_UPDATE", "no");
         command.arg("--quiet").args(arguments);
         command
     }

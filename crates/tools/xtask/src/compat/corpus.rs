@@ -20,7 +20,9 @@ pub fn folder() -> PathBuf {
 pub fn transcripts() -> Result<Vec<Transcript>> {
     let mut transcripts = Vec::new();
     for (path, _) in manifest()? {
-        let Some(name) = path.strip_prefix("transcripts/").and_then(|p| p.strip_suffix(".txt"))
+        let Some(name) = path
+            .strip_prefix("transcripts/")
+            .and_then(|p| p.strip_suffix(".txt"))
         else {
             continue;
         };
@@ -55,7 +57,10 @@ fn select(table: &str, transcripts: &[Transcript], capability: &str) -> Result<N
     let mut judged = Numbers::new();
     let mut decided = Numbers::new();
     let mut known = BTreeSet::from([ALL]);
-    for line in table.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty()) {
+    for line in table
+        .lines()
+        .filter(|line| !line.starts_with('#') && !line.trim().is_empty())
+    {
         let mut words = line.split_whitespace();
         let (Some(name), Some(files), Some(numbers), None) =
             (words.next(), words.next(), words.next(), words.next())
@@ -63,11 +68,17 @@ fn select(table: &str, transcripts: &[Transcript], capability: &str) -> Result<N
             bail!("capabilities.txt: {line:?} has not three words");
         };
         known.insert(name);
-        for transcript in transcripts.iter().filter(|transcript| fits(files, &transcript.name)) {
+        for transcript in transcripts
+            .iter()
+            .filter(|transcript| fits(files, &transcript.name))
+        {
             let taken = decided.entry(transcript.name.clone()).or_default();
             for number in numbers_of(numbers, transcript.exchanges.len())? {
                 if taken.insert(number) && (capability == name || capability == ALL) {
-                    judged.entry(transcript.name.clone()).or_default().insert(number);
+                    judged
+                        .entry(transcript.name.clone())
+                        .or_default()
+                        .insert(number);
                 }
             }
         }
@@ -79,7 +90,10 @@ fn select(table: &str, transcripts: &[Transcript], capability: &str) -> Result<N
 }
 
 fn fits(files: &str, name: &str) -> bool {
-    files == name || files.strip_suffix('*').is_some_and(|folder| name.starts_with(folder))
+    files == name
+        || files
+            .strip_suffix('*')
+            .is_some_and(|folder| name.starts_with(folder))
 }
 
 /// `*`, or numbers and ranges: `1-5,8`.
@@ -100,8 +114,9 @@ fn numbers_of(text: &str, count: usize) -> Result<BTreeSet<usize>> {
 pub fn passing() -> Result<Numbers> {
     let mut passing = Numbers::new();
     for line in read(PASSING)?.lines().filter(|line| !line.starts_with('#')) {
-        let (file, numbers) =
-            line.split_once(' ').context("passing.txt: a line without numbers")?;
+        let (file, numbers) = line
+            .split_once(' ')
+            .context("passing.txt: a line without numbers")?;
         passing.insert(file.to_owned(), numbers_of(numbers.trim(), usize::MAX)?);
     }
     Ok(passing)
@@ -157,7 +172,11 @@ mod tests {
     fn every_recording_is_read_and_the_capabilities_add_up() {
         let transcripts = transcripts().unwrap();
         let count = |capability| -> usize {
-            judged(&transcripts, capability).unwrap().values().map(BTreeSet::len).sum()
+            judged(&transcripts, capability)
+                .unwrap()
+                .values()
+                .map(BTreeSet::len)
+                .sum()
         };
         assert_eq!(transcripts.len(), 158);
         assert_eq!(count("engine"), 426);
@@ -175,7 +194,10 @@ mod tests {
         let table = "# x\nmesh kv/a 2\nengine kv/* *\nmesh kv/a *\n";
         let engine = select(table, &transcripts, "engine").unwrap();
         assert_eq!(engine["kv/a"], BTreeSet::from([1, 3]));
-        assert_eq!(select(table, &transcripts, "mesh").unwrap()["kv/a"], BTreeSet::from([2]));
+        assert_eq!(
+            select(table, &transcripts, "mesh").unwrap()["kv/a"],
+            BTreeSet::from([2])
+        );
     }
 
     #[test]

@@ -52,12 +52,19 @@ pub fn run(options: &Options) -> Result<()> {
     corpus::check_manifest()?;
     let mut transcripts = corpus::transcripts()?;
     let judged = corpus::judged(&transcripts, &options.capability)?;
-    let floors = if options.floor { floors(&transcripts, &options.capability)? } else { vec![] };
+    let floors = if options.floor {
+        floors(&transcripts, &options.capability)?
+    } else {
+        vec![]
+    };
     transcripts.retain(|Transcript { name, .. }| {
         judged.contains_key(name)
             && (options.file.is_empty() || options.file.iter().any(|file| name.starts_with(file)))
     });
-    ensure!(!transcripts.is_empty(), "no file has an exchange of that kind");
+    ensure!(
+        !transcripts.is_empty(),
+        "no file has an exchange of that kind"
+    );
     let program = workspace::program_or(options.program.as_deref())?;
     let play = |transcript: &Transcript| {
         let mut outcomes = play::play(&program, transcript);
@@ -65,7 +72,9 @@ pub fn run(options: &Options) -> Result<()> {
         outcomes
     };
     let names = transcripts.iter().map(|transcript| transcript.name.clone());
-    let played: Played = names.zip(parallel::map(&transcripts, options.jobs, play)).collect();
+    let played: Played = names
+        .zip(parallel::map(&transcripts, options.jobs, play))
+        .collect();
     let broken = broken_promises(&played, &corpus::passing()?);
     report(&played, options);
     if options.update {
@@ -74,14 +83,22 @@ pub fn run(options: &Options) -> Result<()> {
     }
     for (file, numbers) in &broken {
         println!("must pass but does not: {file} {}", corpus::ranges(numbers));
-        for outcome in played[file].iter().filter(|outcome| numbers.contains(&outcome.number)) {
+        for outcome in played[file]
+            .iter()
+            .filter(|outcome| numbers.contains(&outcome.number))
+        {
             for difference in outcome.differences.iter().take(DIFFERENCES_SHOWN) {
                 println!("  {}: {difference}", outcome.number);
             }
         }
     }
-    ensure!(broken.is_empty(), "an exchange that passed before does not pass");
-    floors.iter().try_for_each(|(exchanges, floor)| check_floor(&played, exchanges, floor))
+    ensure!(
+        broken.is_empty(),
+        "an exchange that passed before does not pass"
+    );
+    floors
+        .iter()
+        .try_for_each(|(exchanges, floor)| check_floor(&played, exchanges, floor))
 }
 
 /// The floors that apply to a capability, each with the exchanges that it counts.
@@ -100,20 +117,33 @@ fn floors(transcripts: &[Transcript], capability: &str) -> Result<Vec<(Numbers, 
 /// The exchanges with correct answers.
 fn passed(played: &Played) -> Numbers {
     let numbers = |outcomes: &Vec<Outcome>| {
-        let good = outcomes.iter().filter(|outcome| outcome.differences.is_empty());
+        let good = outcomes
+            .iter()
+            .filter(|outcome| outcome.differences.is_empty());
         good.map(|outcome| outcome.number).collect()
     };
-    played.iter().map(|(file, outcomes)| (file.clone(), numbers(outcomes))).collect()
+    played
+        .iter()
+        .map(|(file, outcomes)| (file.clone(), numbers(outcomes)))
+        .collect()
 }
 
 /// The failed exchanges that must pass.
 fn broken_promises(played: &Played, promised: &Numbers) -> Numbers {
     let mut broken = Numbers::new();
     for (file, outcomes) in played {
-        let Some(promised) = promised.get(file) else { continue };
-        for outcome in outcomes.iter().filter(|outcome| !outcome.differences.is_empty()) {
+        let Some(promised) = promised.get(file) else {
+            continue;
+        };
+        for outcome in outcomes
+            .iter()
+            .filter(|outcome| !outcome.differences.is_empty())
+        {
             if promised.contains(&outcome.number) {
-                broken.entry(file.clone()).or_default().insert(outcome.number);
+                broken
+                    .entry(file.clone())
+                    .or_default()
+                    .insert(outcome.number);
             }
         }
     }
@@ -123,7 +153,9 @@ fn broken_promises(played: &Played, promised: &Numbers) -> Numbers {
 fn report(played: &Played, options: &Options) {
     let (mut all, mut good) = (0, 0);
     for (file, outcomes) in played {
-        let failed = outcomes.iter().filter(|outcome| !outcome.differences.is_empty());
+        let failed = outcomes
+            .iter()
+            .filter(|outcome| !outcome.differences.is_empty());
         let failed: BTreeSet<usize> = failed.map(|outcome| outcome.number).collect();
         let kept = outcomes.len() - failed.len();
         let tail = match failed.is_empty() {
@@ -140,19 +172,31 @@ fn report(played: &Played, options: &Options) {
         }
     }
     let share = percent(good, all);
-    println!("{}: {good} of {all} exchanges as recorded ({share})", options.capability);
+    println!(
+        "{}: {good} of {all} exchanges as recorded ({share})",
+        options.capability
+    );
 }
 
 /// Prints the differences, unless the exchange before had the same.
 fn explain(file: &str, outcome: &Outcome, said: &[String], options: &Options) {
-    let Outcome { number, line, title, differences } = outcome;
+    let Outcome {
+        number,
+        line,
+        title,
+        differences,
+    } = outcome;
     let title: String = title.chars().take(TITLE_CHARS_MAX).collect();
     let shown = match (options.verbose, options.diff) {
         (true, _) => usize::MAX,
         (false, true) if !differences.is_empty() => DIFFERENCES_SHOWN,
         _ => return,
     };
-    let verdict = if differences.is_empty() { "pass" } else { "DIFF" };
+    let verdict = if differences.is_empty() {
+        "pass"
+    } else {
+        "DIFF"
+    };
     println!("  {verdict} {file} {number} (line {line}) {title}");
     if !differences.is_empty() && differences == said {
         println!("       the same");
@@ -171,9 +215,15 @@ fn explain(file: &str, outcome: &Outcome, said: &[String], options: &Options) {
 fn check_floor(played: &Played, counted: &Numbers, floor: &Floor) -> Result<()> {
     let mut groups = BTreeMap::<&str, (usize, usize)>::new();
     for (file, outcomes) in played {
-        let Some(numbers) = counted.get(file) else { continue };
-        let outcomes = outcomes.iter().filter(|outcome| numbers.contains(&outcome.number));
-        let good = outcomes.filter(|outcome| outcome.differences.is_empty()).count();
+        let Some(numbers) = counted.get(file) else {
+            continue;
+        };
+        let outcomes = outcomes
+            .iter()
+            .filter(|outcome| numbers.contains(&outcome.number));
+        let good = outcomes
+            .filter(|outcome| outcome.differences.is_empty())
+            .count();
         // `random/kv` of `random/kv7`, and any other file's own name.
         for group in [file.trim_end_matches(|c: char| c.is_ascii_digit()), ALL] {
             let (kept, of_group) = groups.entry(group).or_default();
@@ -182,7 +232,11 @@ fn check_floor(played: &Played, counted: &Numbers, floor: &Floor) -> Result<()> 
     }
     let mut low = Vec::new();
     for (group, (kept, all)) in groups {
-        let least = if group == ALL { floor.total_permille } else { floor.group_permille };
+        let least = if group == ALL {
+            floor.total_permille
+        } else {
+            floor.group_permille
+        };
         if kept * 1000 < all * least {
             low.push(format!("{group} {}", percent(kept, all)));
         }
@@ -208,9 +262,15 @@ struct Floor {
 /// The group of all exchanges.
 const ALL: &str = "all";
 /// For hand-written recordings.
-const CHOSEN_FLOOR: Floor = Floor { total_permille: 980, group_permille: 900 };
+const CHOSEN_FLOOR: Floor = Floor {
+    total_permille: 980,
+    group_permille: 900,
+};
 /// For random ones, which are many for each noun.
-const RANDOM_FLOOR: Floor = Floor { total_permille: 985, group_permille: 960 };
+const RANDOM_FLOOR: Floor = Floor {
+    total_permille: 985,
+    group_permille: 960,
+};
 /// Enough to recognise the kind of difference.
 const DIFFERENCES_SHOWN: usize = 4;
 /// A request may be pages long.

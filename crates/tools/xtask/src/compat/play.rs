@@ -83,7 +83,9 @@ struct Player {
 
 impl Player {
     fn start(program: &Path, transcript: &Transcript) -> Result<Self> {
-        let folder = workspace::target().join("compat").join(transcript.name.replace('/', "-"));
+        let folder = workspace::target()
+            .join("compat")
+            .join(transcript.name.replace('/', "-"));
         workspace::empty_folder(&folder.join("work"))?;
         let consul = folder.join("consul");
         // A link of an earlier run may lead to another program.
@@ -100,8 +102,10 @@ impl Player {
             .arg(RECORDED_MINIMUM)
             .arg(LATE_FIRST_RUNS)
             .arg(LATE_COORDINATE);
-        let command =
-            transcript.args.iter().fold(command, |command, argument| command.arg(argument));
+        let command = transcript
+            .args
+            .iter()
+            .fold(command, |command, argument| command.arg(argument));
         let agent = command.start()?;
         // Some requests name an index of the recorded agent. Without this refused write, one of
         // them would be that of a key here. It changes nothing else, and some agents accept no
@@ -114,8 +118,17 @@ impl Player {
             wait_for_timed_request(&agent)?;
         }
         let (http, dns, folder) = (command.http(), command.dns(), folder.join("work"));
-        let client = Client { http, dns, program: consul, folder };
-        Ok(Self { agent, ports: command.ports, client })
+        let client = Client {
+            http,
+            dns,
+            program: consul,
+            folder,
+        };
+        Ok(Self {
+            agent,
+            ports: command.ports,
+            client,
+        })
     }
 }
 
@@ -133,7 +146,11 @@ fn stops_agent(exchange: &Exchange) -> bool {
 }
 
 fn reads_shape_of_metrics(exchange: &Exchange) -> bool {
-    exchange.modes.types && exchange.request.title().starts_with("GET /v1/agent/metrics")
+    exchange.modes.types
+        && exchange
+            .request
+            .title()
+            .starts_with("GET /v1/agent/metrics")
 }
 
 /// Waits until the metrics show the time of a request, as the recorded ones do. They describe the

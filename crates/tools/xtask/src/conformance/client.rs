@@ -31,8 +31,11 @@ pub struct Module {
 }
 
 /// The newest, for Consul 2.1.
-pub const NEWEST: Module =
-    Module { path: "github.com/hashicorp/consul/api", version: "v1.35.0", folder: "conformance" };
+pub const NEWEST: Module = Module {
+    path: "github.com/hashicorp/consul/api",
+    version: "v1.35.0",
+    folder: "conformance",
+};
 /// The one for Consul 2.0, under the path of a new major version.
 pub const V2: Module = Module {
     path: "github.com/hashicorp/consul/api/v2",
@@ -126,8 +129,12 @@ impl Client {
 fn results(printed: &str) -> BTreeMap<String, TestResult> {
     let mut results = BTreeMap::new();
     for line in printed.lines() {
-        let Some(rest) = line.strip_prefix("--- ") else { continue };
-        let Some((word, rest)) = rest.split_once(": ") else { continue };
+        let Some(rest) = line.strip_prefix("--- ") else {
+            continue;
+        };
+        let Some((word, rest)) = rest.split_once(": ") else {
+            continue;
+        };
         let name = rest.split(' ').next().unwrap_or_default();
         let result = match word {
             "PASS" => TestResult::Passed,

@@ -15,7 +15,10 @@ type Issuer = CertifiedIssuer<'static, KeyPair>;
 
 /// Writes everything below `folder`.
 pub fn write(folder: &Path) -> Result<()> {
-    for (file, name) in [("cert1.crt", "Test Path CA 1"), ("cert2.crt", "Test Path CA 2")] {
+    for (file, name) in [
+        ("cert1.crt", "Test Path CA 1"),
+        ("cert2.crt", "Test Path CA 2"),
+    ] {
         put(&folder.join("ca_path"), file, &authority(name)?.pem())?;
     }
 
@@ -47,8 +50,10 @@ fn leaf(folder: &Path, file: &str, name: &str, hosts: &[&str], issuer: &Issuer) 
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, name);
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::ServerAuth,
+        ExtendedKeyUsagePurpose::ClientAuth,
+    ];
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, issuer)?;
     put(folder, &format!("{file}.crt"), &certificate.pem())?;

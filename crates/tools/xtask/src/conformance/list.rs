@@ -54,7 +54,10 @@ pub fn tests(capability: &str) -> Result<Vec<ClientTest>> {
             name => test.capability == name,
         })
     };
-    let chosen: Vec<_> = parse(&read("go-client.txt")?)?.into_iter().filter(chosen).collect();
+    let chosen: Vec<_> = parse(&read("go-client.txt")?)?
+        .into_iter()
+        .filter(chosen)
+        .collect();
     if chosen.is_empty() {
         bail!("no test needs a capability {capability:?}");
     }
@@ -67,8 +70,16 @@ fn parse(text: &str) -> Result<Vec<ClientTest>> {
         let [capability, group, name] = words[..] else {
             bail!("go-client.txt: {line:?} has not three words");
         };
-        let package = if group.starts_with("watch/") { Package::Watch } else { Package::Api };
-        Ok(ClientTest { name: name.to_owned(), package, capability: capability.to_owned() })
+        let package = if group.starts_with("watch/") {
+            Package::Watch
+        } else {
+            Package::Api
+        };
+        Ok(ClientTest {
+            name: name.to_owned(),
+            package,
+            capability: capability.to_owned(),
+        })
     };
     lines(text).map(line).collect()
 }
@@ -80,7 +91,9 @@ pub fn passing() -> Result<BTreeSet<String>> {
 
 /// The tests that pass without any server.
 pub fn client_only() -> Result<BTreeSet<String>> {
-    Ok(lines(&read("client-only.txt")?).map(str::to_owned).collect())
+    Ok(lines(&read("client-only.txt")?)
+        .map(str::to_owned)
+        .collect())
 }
 
 /// Adds tests to those that must pass; never removes one. Returns how many are new.
@@ -97,7 +110,9 @@ pub fn add_passing(more: &BTreeSet<String>) -> Result<usize> {
 }
 
 fn lines(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+    text.lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
 fn read(name: &str) -> Result<String> {
@@ -121,9 +136,12 @@ mod tests {
 
     #[test]
     fn the_list_has_the_tests_of_each_capability() {
-        for (capability, count) in
-            [("engine", 75), ("registry", 97), ("engine,mesh", 111), (ALL, 257)]
-        {
+        for (capability, count) in [
+            ("engine", 75),
+            ("registry", 97),
+            ("engine,mesh", 111),
+            (ALL, 257),
+        ] {
             assert_eq!(tests(capability).unwrap().len(), count, "{capability}");
         }
         assert!(tests("nosuch").is_err());
@@ -131,7 +149,11 @@ mod tests {
 
     #[test]
     fn the_lists_have_only_existing_tests() {
-        let known: BTreeSet<_> = tests(ALL).unwrap().into_iter().map(|test| test.name).collect();
+        let known: BTreeSet<_> = tests(ALL)
+            .unwrap()
+            .into_iter()
+            .map(|test| test.name)
+            .collect();
         assert_eq!(passing().unwrap().difference(&known).next(), None);
         assert_eq!(client_only().unwrap().difference(&known).next(), None);
     }

@@ -55,7 +55,11 @@ pub fn run(options: &Options) -> Result<()> {
         true => None,
         false => Some(workspace::program_or(options.program.as_deref())?),
     };
-    let module = if options.v2 { client::V2 } else { client::NEWEST };
+    let module = if options.v2 {
+        client::V2
+    } else {
+        client::NEWEST
+    };
     let client = Client::prepare(module, program.as_deref())?;
     if options.prepare {
         return Ok(());
@@ -75,8 +79,10 @@ pub fn run(options: &Options) -> Result<()> {
         if !names.is_empty() {
             let (results, printed) = client.run(package, &names, options.parallel)?;
             passed.extend(passed_of(&results));
-            let failed: Vec<&str> =
-                names.into_iter().filter(|name| !passed.contains(*name)).collect();
+            let failed: Vec<&str> = names
+                .into_iter()
+                .filter(|name| !passed.contains(*name))
+                .collect();
             if options.verbose && !failed.is_empty() {
                 println!("{printed}");
             }
@@ -111,7 +117,10 @@ fn judge(tests: &[ClientTest], passed: &BTreeSet<String>, options: &Options) -> 
         return Ok(());
     }
     if options.update {
-        println!("{} tests added to those that must pass", list::add_passing(&passed)?);
+        println!(
+            "{} tests added to those that must pass",
+            list::add_passing(&passed)?
+        );
     }
     let promised = list::passing()?;
     let broken: Vec<&str> = tests
@@ -128,7 +137,11 @@ fn judge(tests: &[ClientTest], passed: &BTreeSet<String>, options: &Options) -> 
         (all + 1, good + usize::from(passed.contains(&test.name)))
     });
     println!("of these, {good} of {ours} never contact a server");
-    println!("{} passed, {} failed", passed.len(), tests.len() - passed.len());
+    println!(
+        "{} passed, {} failed",
+        passed.len(),
+        tests.len() - passed.len()
+    );
     if !broken.is_empty() {
         bail!("a test that passed before does not pass");
     }
@@ -136,7 +149,11 @@ fn judge(tests: &[ClientTest], passed: &BTreeSet<String>, options: &Options) -> 
 }
 
 fn names_of(tests: &[ClientTest], package: Package) -> Vec<&str> {
-    tests.iter().filter(|test| test.package == package).map(|test| test.name.as_str()).collect()
+    tests
+        .iter()
+        .filter(|test| test.package == package)
+        .map(|test| test.name.as_str())
+        .collect()
 }
 
 fn passed_of(results: &BTreeMap<String, TestResult>) -> impl Iterator<Item = String> {
@@ -164,7 +181,9 @@ fn complaint<'a>(printed: &'a str, test: &str) -> Vec<&'a str> {
 /// Go prints a line such as `=== CONT  TestA/case` or `--- FAIL: TestA (0.1s)` before the output of
 /// another test. Returns the name of its top-level test.
 fn announced_test(line: &str) -> Option<&str> {
-    let announcement = line.strip_prefix("=== ").or_else(|| line.strip_prefix("--- FAIL"))?;
+    let announcement = line
+        .strip_prefix("=== ")
+        .or_else(|| line.strip_prefix("--- FAIL"))?;
     let name = announcement.split_whitespace().nth(1)?;
     name.split('/').next()
 }
@@ -172,8 +191,12 @@ fn announced_test(line: &str) -> Option<&str> {
 fn explains_failure(line: &str) -> bool {
     let line = line.trim_start();
     // The last two are the lines of a difference between two values.
-    ["panic:", "Error:", "Messages:", "- ", "+ "].iter().any(|start| line.starts_with(start))
-        || line.split_once(".go:").is_some_and(|(_, rest)| rest.contains(": "))
+    ["panic:", "Error:", "Messages:", "- ", "+ "]
+        .iter()
+        .any(|start| line.starts_with(start))
+        || line
+            .split_once(".go:")
+            .is_some_and(|(_, rest)| rest.contains(": "))
 }
 
 /// Enough to see the cause.
@@ -197,7 +220,13 @@ mod tests {
             "panic: boom",
         ]
         .join("\n");
-        assert_eq!(complaint(&printed, "TestA"), ["    a_test.go:1: first", "    Error: second"]);
-        assert_eq!(complaint(&printed, "TestAB"), ["    b_test.go:2: other", "panic: boom"]);
+        assert_eq!(
+            complaint(&printed, "TestA"),
+            ["    a_test.go:1: first", "    Error: second"]
+        );
+        assert_eq!(
+            complaint(&printed, "TestAB"),
+            ["    b_test.go:2: other", "panic: boom"]
+        );
     }
 }

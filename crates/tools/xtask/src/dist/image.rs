@@ -22,8 +22,11 @@ pub(super) fn write(release: &Release<'_>) -> Result<()> {
     write_layer(release)?;
     let layer_id = format!("sha256:{}", sha256(&fs::read(work.join("layer.tar"))?));
     tool(work, "gzip", &["-n", "layer.tar"])?;
-    let (layer, layer_path) =
-        blob(layout, "layer.v1.tar+gzip", fs::read(work.join("layer.tar.gz"))?)?;
+    let (layer, layer_path) = blob(
+        layout,
+        "layer.v1.tar+gzip",
+        fs::read(work.join("layer.tar.gz"))?,
+    )?;
     let config = json!({
         "architecture": release.architecture.name,
         "os": "linux",
@@ -49,7 +52,10 @@ pub(super) fn write(release: &Release<'_>) -> Result<()> {
     });
     for (file, content) in [
         ("oci-layout", json!({ "imageLayoutVersion": "1.0.0" })),
-        ("index.json", json!({ "schemaVersion": 2, "manifests": [manifest] })),
+        (
+            "index.json",
+            json!({ "schemaVersion": 2, "manifests": [manifest] }),
+        ),
         // For `docker load`.
         (
             "manifest.json",
@@ -60,7 +66,12 @@ pub(super) fn write(release: &Release<'_>) -> Result<()> {
     }
     let out = release.file("oci.tar").display().to_string();
     let content = ["oci-layout", "index.json", "manifest.json", "blobs"];
-    tool(layout, "tar", &[["--owner=0", "--group=0", "-cf", &out], content].concat()).map(drop)
+    tool(
+        layout,
+        "tar",
+        &[["--owner=0", "--group=0", "-cf", &out], content].concat(),
+    )
+    .map(drop)
 }
 
 fn write_layer(release: &Release<'_>) -> Result<()> {
@@ -69,19 +80,32 @@ fn write_layer(release: &Release<'_>) -> Result<()> {
     for name in ["bin/consul", "bin/docker-entrypoint.sh"] {
         symlink("tribune", root.join(name))?;
     }
-    let roots = files(ROOT_CERTIFICATES.as_ref())?.into_iter().map(fs::read_to_string);
+    let roots = files(ROOT_CERTIFICATES.as_ref())?
+        .into_iter()
+        .map(fs::read_to_string);
     let roots = roots.collect::<Result<Vec<_>, _>>()?.join("\n");
     put(&root.join("etc/ssl/certs/ca-certificates.crt"), roots)?;
-    put(&root.join("etc/passwd"), "root:x:0:0::/:\nconsul:x:100:1000::/consul:\n")?;
+    put(
+        &root.join("etc/passwd"),
+        "root:x:0:0::/:\nconsul:x:100:1000::/consul:\n",
+    )?;
     put(&root.join("etc/group"), "root:x:0:\nconsul:x:1000:\n")?;
-    put(&root.join("usr/share/doc/tribune/copyright"), release.licenses)?;
+    put(
+        &root.join("usr/share/doc/tribune/copyright"),
+        release.licenses,
+    )?;
     for folder in ["tmp", "consul/config", "consul/data"] {
         fs::create_dir_all(root.join(folder))?;
     }
     set_modes(root)?;
     tool(root, "chmod", &["1777", "tmp"])?;
-    for part in ["--owner=0 --group=0 bin etc tmp usr", "--owner=100 --group=1000 consul"] {
-        let words = ["--numeric-owner", "-rf", "../layer.tar"].into_iter().chain(part.split(' '));
+    for part in [
+        "--owner=0 --group=0 bin etc tmp usr",
+        "--owner=100 --group=1000 consul",
+    ] {
+        let words = ["--numeric-owner", "-rf", "../layer.tar"]
+            .into_iter()
+            .chain(part.split(' '));
         tool(root, "tar", &words.collect::<Vec<_>>())?;
     }
     Ok(())

@@ -37,37 +37,69 @@ pub(super) struct Parts(Vec<Part>);
 impl Parts {
     pub fn find(architectures: &[Architecture]) -> Result<Parts> {
         let (mut tree, mut metadata) = (workspace::cargo(), workspace::cargo());
-        tree.args(["tree", "--package=tribune", "--edges=normal", "--prefix=none"]);
+        tree.args([
+            "tree",
+            "--package=tribune",
+            "--edges=normal",
+            "--prefix=none",
+        ]);
         metadata.args(["metadata", "--format-version=1"]);
-        for target in architectures.iter().map(|architecture| architecture.target()) {
+        for target in architectures
+            .iter()
+            .map(|architecture| architecture.target())
+        {
             tree.args(["--target", &target]);
             metadata.args(["--filter-platform", &target]);
         }
         let tree = workspace::output(&mut tree)?;
-        let linked: BTreeSet<_> = tree.lines().filter_map(|line| line.split(" (").next()).collect();
+        let linked: BTreeSet<_> = tree
+            .lines()
+            .filter_map(|line| line.split(" (").next())
+            .collect();
         let mut metadata: Value = serde_json::from_str(&workspace::output(&mut metadata)?)?;
         let mut parts: Vec<Part> = serde_json::from_value(metadata["packages"].take())?;
         parts.retain(|part| linked.contains(format!("{} v{}", part.name, part.version).as_str()));
         let (major, minor) = glibc_version()?;
         let gcc = tool(&workspace::root(), "cc", &["-dumpfullversion"])?;
-        let roots =
-            tool(&workspace::root(), "dpkg-query", &["-Wf", "${Version}", "ca-certificates"])?;
+        let roots = tool(
+            &workspace::root(),
+            "dpkg-query",
+            &["-Wf", "${Version}", "ca-certificates"],
+        )?;
         for (name, version, license) in [
-            ("rust-std", env!("CARGO_PKG_RUST_VERSION"), "MIT OR Apache-2.0"),
+            (
+                "rust-std",
+                env!("CARGO_PKG_RUST_VERSION"),
+                "MIT OR Apache-2.0",
+            ),
             ("glibc", &format!("{major}.{minor}"), "LGPL-2.1-or-later"),
-            ("libgcc", gcc.trim(), "GPL-3.0-or-later WITH GCC-exception-3.1"),
+            (
+                "libgcc",
+                gcc.trim(),
+                "GPL-3.0-or-later WITH GCC-exception-3.1",
+            ),
             // Only the container image has them.
             ("ca-certificates", roots.trim(), "MPL-2.0"),
         ] {
             let [name, version, license] = [name, version, license].map(str::to_owned);
-            parts.push(Part { name, version, license: Some(license), manifest_path: None });
+            parts.push(Part {
+                name,
+                version,
+                license: Some(license),
+                manifest_path: None,
+            });
         }
         parts.extend(of_ui()?);
         Ok(Parts(parts))
     }
 
     pub fn sbom(&self) -> Value {
-        let component = |part @ Part { name, version, manifest_path, .. }: &Part| {
+        let component = |part @ Part {
+                             name,
+                             version,
+                             manifest_path,
+                             ..
+                         }: &Part| {
             let source = match manifest_path {
                 Some(path) if path.ends_with(UI_PACKAGES) => "npm",
                 Some(_) => "cargo",
@@ -108,13 +140,21 @@ impl Parts {
             };
             for path in files(&folder)?.iter().filter(|path| path.is_file()) {
                 let name = path.strip_prefix(&folder)?.to_string_lossy().to_uppercase();
-                if ["LICEN", "COPY", "NOTICE"].iter().any(|start| name.starts_with(start)) {
-                    texts.entry(fs::read_to_string(path)?).or_default().push(&part.name);
+                if ["LICEN", "COPY", "NOTICE"]
+                    .iter()
+                    .any(|start| name.starts_with(start))
+                {
+                    texts
+                        .entry(fs::read_to_string(path)?)
+                        .or_default()
+                        .push(&part.name);
                 }
             }
         }
         all.extend(
-            texts.iter().map(|(text, names)| format!("\n===== {}\n\n{text}", names.join(", "))),
+            texts
+                .iter()
+                .map(|(text, names)| format!("\n===== {}\n\n{text}", names.join(", "))),
         );
         Ok(all)
     }

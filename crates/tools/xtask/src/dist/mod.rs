@@ -42,8 +42,14 @@ struct Architecture {
 }
 
 const ARCHITECTURES: [Architecture; 2] = [
-    Architecture { name: "amd64", machine: "x86_64" },
-    Architecture { name: "arm64", machine: "aarch64" },
+    Architecture {
+        name: "amd64",
+        machine: "x86_64",
+    },
+    Architecture {
+        name: "arm64",
+        machine: "aarch64",
+    },
 ];
 
 impl Architecture {
@@ -56,7 +62,11 @@ impl Architecture {
     }
 
     fn compiler(self) -> String {
-        if self.is_native() { "cc".to_owned() } else { format!("{}-linux-gnu-gcc", self.machine) }
+        if self.is_native() {
+            "cc".to_owned()
+        } else {
+            format!("{}-linux-gnu-gcc", self.machine)
+        }
     }
 }
 
@@ -74,12 +84,18 @@ struct Release<'a> {
 
 impl Release<'_> {
     fn file(&self, extension: &str) -> PathBuf {
-        self.out.join(format!("tribune_{VERSION}_linux_{}.{extension}", self.architecture.name))
+        self.out.join(format!(
+            "tribune_{VERSION}_linux_{}.{extension}",
+            self.architecture.name
+        ))
     }
 
     fn put_program(&self, path: &Path) -> Result<()> {
         put(path, fs::read(self.program)?)?;
-        Ok(fs::set_permissions(path, fs::Permissions::from_mode(0o755))?)
+        Ok(fs::set_permissions(
+            path,
+            fs::Permissions::from_mode(0o755),
+        )?)
     }
 }
 
@@ -94,7 +110,10 @@ pub fn run(options: &Options) -> Result<()> {
     let programs = match &options.program {
         Some(program) => {
             // The completions are for the name of the file.
-            ensure!(program.ends_with("tribune"), "the program must have the name tribune");
+            ensure!(
+                program.ends_with("tribune"),
+                "the program must have the name tribune"
+            );
             vec![std::path::absolute(program)?]
         }
         None => program::build_all(&architectures, trains)?,
@@ -102,12 +121,22 @@ pub fn run(options: &Options) -> Result<()> {
     let out = &workspace::root().join("dist");
     workspace::empty_folder(out)?;
     let parts = licenses::Parts::find(&architectures)?;
-    fs::write(out.join(format!("tribune_{VERSION}.cdx.json")), format!("{:#}\n", parts.sbom()))?;
+    fs::write(
+        out.join(format!("tribune_{VERSION}.cdx.json")),
+        format!("{:#}\n", parts.sbom()),
+    )?;
     let (licenses, native_program) = (&parts.texts()?, &programs[0]);
     for (architecture, program) in architectures.into_iter().zip(&programs) {
         let work = std::path::absolute(workspace::target().join("packaging"))?;
         workspace::empty_folder(&work)?;
-        let release = Release { architecture, program, native_program, licenses, work, out };
+        let release = Release {
+            architecture,
+            program,
+            native_program,
+            licenses,
+            work,
+            out,
+        };
         packages::archives(&release)?;
         packages::deb(&release)?;
         packages::rpm(&release)?;
@@ -115,7 +144,11 @@ pub fn run(options: &Options) -> Result<()> {
     }
     let mut sums = String::new();
     for file in files(out)? {
-        sums += &format!("{}  {}\n", sha256(&fs::read(&file)?), file.strip_prefix(out)?.display());
+        sums += &format!(
+            "{}  {}\n",
+            sha256(&fs::read(&file)?),
+            file.strip_prefix(out)?.display()
+        );
     }
     print!("{sums}");
     Ok(fs::write(out.join("SHA256SUMS"), sums)?)
@@ -126,28 +159,44 @@ fn check_tools(architectures: &[Architecture], trains: bool) -> Result<()> {
     let lacks = |tool: &str| Command::new(tool).arg("--version").output().is_err();
     let tools = [("zip", "zip"), ("dpkg-deb", "dpkg"), ("rpmbuild", "rpm")];
     let tools = tools.into_iter().filter(|(tool, _)| lacks(tool));
-    let mut missing: Vec<_> = tools.map(|(_, package)| format!("apt install {package}")).collect();
+    let mut missing: Vec<_> = tools
+        .map(|(_, package)| format!("apt install {package}"))
+        .collect();
     if trains && !program::merge_tool()?.exists() {
         missing.push("rustup component add llvm-tools".to_owned());
     }
     for architecture in architectures {
         let target = architecture.target();
-        let library =
-            tool(&workspace::root(), "rustc", &["--print=target-libdir", "--target", &target])?;
+        let library = tool(
+            &workspace::root(),
+            "rustc",
+            &["--print=target-libdir", "--target", &target],
+        )?;
         if !Path::new(library.trim()).exists() {
             missing.push(format!("rustup target add {target}"));
         }
         if lacks(&architecture.compiler()) {
-            missing.push(format!("apt install crossbuild-essential-{}", architecture.name));
+            missing.push(format!(
+                "apt install crossbuild-essential-{}",
+                architecture.name
+            ));
         }
     }
-    ensure!(missing.is_empty(), "tools are missing; on Debian, run:\n  {}", missing.join("\n  "));
+    ensure!(
+        missing.is_empty(),
+        "tools are missing; on Debian, run:\n  {}",
+        missing.join("\n  ")
+    );
     Ok(())
 }
 
 /// Runs a tool in a folder, and returns its output.
 fn tool(folder: &Path, program: impl AsRef<Path>, words: &[&str]) -> Result<String> {
-    workspace::output(Command::new(program.as_ref()).args(words).current_dir(folder))
+    workspace::output(
+        Command::new(program.as_ref())
+            .args(words)
+            .current_dir(folder),
+    )
 }
 
 /// Gives the files of a folder their usual modes, whatever the umask is.
@@ -164,7 +213,9 @@ fn put(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
 /// The paths in a folder, in order.
 fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     let entries = fs::read_dir(folder).with_context(|| folder.display().to_string())?;
-    let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let mut paths = entries
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)
 }

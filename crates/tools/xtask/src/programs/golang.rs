@@ -9,11 +9,15 @@ use crate::workspace;
 
 /// Makes a folder a module with these packages and the dependencies of their tests.
 pub fn fetch(module: &Path, packages: &[&str]) -> Result<()> {
-    workspace::once(&module.with_extension("fetched"), &packages.join("\n"), || {
-        workspace::empty_folder(module)?;
-        run(module, &["mod", "init", "scratch"])?;
-        run(module, &[&["get", "-t"], packages].concat()).map(drop)
-    })
+    workspace::once(
+        &module.with_extension("fetched"),
+        &packages.join("\n"),
+        || {
+            workspace::empty_folder(module)?;
+            run(module, &["mod", "init", "scratch"])?;
+            run(module, &[&["get", "-t"], packages].concat()).map(drop)
+        },
+    )
 }
 
 /// Runs `go` in a module and returns what it printed.
@@ -31,6 +35,9 @@ pub fn command(folder: &Path) -> Command {
 /// The programs run for seconds, so they are built without optimisation and debug information.
 pub const ENVIRONMENT: [(&str, &str); 3] = [
     ("GOTOOLCHAIN", "go1.27.3"),
-    ("GOFLAGS", "'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false"),
+    (
+        "GOFLAGS",
+        "'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false",
+    ),
     ("GOGC", "400"),
 ];

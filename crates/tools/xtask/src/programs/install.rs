@@ -18,12 +18,25 @@ pub fn root() -> PathBuf {
 
 /// Creates a virtual environment. It uses the system's pip, since its own would take seconds.
 pub fn from_pypi(lists: &[PathBuf]) -> Result<PathBuf> {
-    let wanted = lists.iter().map(fs::read_to_string).collect::<Result<String, _>>()?;
+    let wanted = lists
+        .iter()
+        .map(fs::read_to_string)
+        .collect::<Result<String, _>>()?;
     let directory = shared("pypi", &wanted, |directory| {
-        output(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(directory))?;
+        output(
+            Command::new("python3")
+                .args(["-m", "venv", "--without-pip"])
+                .arg(directory),
+        )?;
         let mut pip = Command::new("python3");
-        pip.args(["-m", "pip", "--python"]).arg(directory.join("bin/python"));
-        pip.args(["install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
+        pip.args(["-m", "pip", "--python"])
+            .arg(directory.join("bin/python"));
+        pip.args([
+            "install",
+            "--quiet",
+            "--disable-pip-version-check",
+            "--no-compile",
+        ]);
         for list in lists {
             pip.arg("--requirement").arg(list);
         }
@@ -35,7 +48,15 @@ pub fn from_pypi(lists: &[PathBuf]) -> Result<PathBuf> {
 pub fn from_conda(list: &Path) -> Result<PathBuf> {
     let directory = shared("conda", &fs::read_to_string(list)?, |directory| {
         let mut create = Command::new("micromamba");
-        create.args(["create", "--yes", "--quiet", "--channel=conda-forge", "--file"]).arg(list);
+        create
+            .args([
+                "create",
+                "--yes",
+                "--quiet",
+                "--channel=conda-forge",
+                "--file",
+            ])
+            .arg(list);
         output(create.arg("--prefix").arg(directory.join("env"))).map(drop)
     })?;
     Ok(directory.join("env/bin"))
@@ -45,12 +66,23 @@ pub fn from_conda(list: &Path) -> Result<PathBuf> {
 pub fn from_debian(list: &Path) -> Result<PathBuf> {
     let wanted = fs::read_to_string(list)?;
     let directory = shared("debian", &wanted, |directory| {
-        for line in wanted.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        for line in wanted
+            .lines()
+            .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        {
             let (package, release) = line.split_once('/').context("expected PACKAGE/RELEASE")?;
             output(apt(release)?.args(["update", "--error-on=any"]))?;
-            output(apt(release)?.args(["download", package]).current_dir(directory))?;
+            output(
+                apt(release)?
+                    .args(["download", package])
+                    .current_dir(directory),
+            )?;
             let extract = format!("dpkg --extract {package}_*.deb .");
-            output(Command::new("sh").args(["-c", &extract]).current_dir(directory))?;
+            output(
+                Command::new("sh")
+                    .args(["-c", &extract])
+                    .current_dir(directory),
+            )?;
         }
         Ok(())
     })?;
@@ -65,7 +97,10 @@ fn apt(release: &str) -> Result<Command> {
     let mirror = mirror.context("apt has no Debian mirror among its sources")?;
     let state = root().join("apt").join(release);
     fs::create_dir_all(state.join("lists/partial"))?;
-    fs::write(state.join("sources.list"), format!("deb {mirror} {release} main\n"))?;
+    fs::write(
+        state.join("sources.list"),
+        format!("deb {mirror} {release} main\n"),
+    )?;
     let mut apt = Command::new("apt-get");
     for (option, path) in [
         ("Dir::Etc::SourceList", state.join("sources.list")),
@@ -90,11 +125,22 @@ pub fn java(source: &Path, directory: &Path) -> Result<()> {
     let project = fs::read_to_string(source.join("pom.xml"))?;
     fill(directory, &project, || {
         fs::write(directory.join("pom.xml"), &project)?;
-        let copy = ["-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars"];
+        let copy = [
+            "-q",
+            "-B",
+            "dependency:copy-dependencies",
+            "-DoutputDirectory=jars",
+        ];
         output(Command::new("mvn").args(copy).current_dir(directory)).map(drop)
     })?;
     let compile = r#"javac -proc:none -cp 'jars/*' -d classes "$0"/*.java"#;
-    output(Command::new("sh").args(["-c", compile]).arg(source).current_dir(directory)).map(drop)
+    output(
+        Command::new("sh")
+            .args(["-c", compile])
+            .arg(source)
+            .current_dir(directory),
+    )
+    .map(drop)
 }
 
 /// The directory that has the `wanted` packages of a registry.

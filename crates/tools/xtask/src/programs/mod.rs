@@ -48,7 +48,10 @@ pub fn run(options: &Options) -> Result<()> {
     let tribune = if options.prepare {
         None
     } else {
-        ensure!(isolate::is_possible(), "the suites need namespaces: run them as root");
+        ensure!(
+            isolate::is_possible(),
+            "the suites need namespaces: run them as root"
+        );
         Some(workspace::program_or(options.program.as_deref())?)
     };
     let jobs = suites.iter().map(Suite::jobs).collect::<Result<Vec<_>>>()?;
@@ -61,10 +64,21 @@ pub fn run(options: &Options) -> Result<()> {
         }
         result
     });
-    let failed = jobs.iter().zip(results).filter(|(_, result)| result.is_err());
+    let failed = jobs
+        .iter()
+        .zip(results)
+        .filter(|(_, result)| result.is_err());
     let failed: Vec<String> = failed.map(|(job, _)| job.name()).collect();
-    println!("{} passed, {} failed", jobs.len() - failed.len(), failed.len());
-    ensure!(failed.is_empty(), "these suites failed: {}", failed.join(", "));
+    println!(
+        "{} passed, {} failed",
+        jobs.len() - failed.len(),
+        failed.len()
+    );
+    ensure!(
+        failed.is_empty(),
+        "these suites failed: {}",
+        failed.join(", ")
+    );
     Ok(())
 }
 
@@ -72,11 +86,18 @@ pub fn run(options: &Options) -> Result<()> {
 fn select(suites: &[Suite], patterns: &[String]) -> Result<Vec<Suite>> {
     let selects = |pattern: &str, name: &str| {
         let is_exact = suites.iter().any(|suite| suite.name == pattern);
-        if is_exact { name == pattern } else { name.contains(pattern) }
+        if is_exact {
+            name == pattern
+        } else {
+            name.contains(pattern)
+        }
     };
     for pattern in patterns {
         let is_known = suites.iter().any(|suite| selects(pattern, &suite.name));
-        ensure!(is_known, "no suite matches {pattern:?}; `--list` shows their names");
+        ensure!(
+            is_known,
+            "no suite matches {pattern:?}; `--list` shows their names"
+        );
     }
     let is_selected = |suite: &&Suite| {
         patterns.is_empty() || patterns.iter().any(|pattern| selects(pattern, &suite.name))
@@ -107,9 +128,14 @@ mod tests {
     use super::*;
 
     fn selected(patterns: &[&str]) -> Result<Vec<String>> {
-        let suites = ["consul", "go-kit", "py-consul"].map(|name| Suite { name: name.to_owned() });
+        let suites = ["consul", "go-kit", "py-consul"].map(|name| Suite {
+            name: name.to_owned(),
+        });
         let patterns: Vec<String> = patterns.iter().map(|&pattern| pattern.to_owned()).collect();
-        Ok(select(&suites, &patterns)?.into_iter().map(|suite| suite.name).collect())
+        Ok(select(&suites, &patterns)?
+            .into_iter()
+            .map(|suite| suite.name)
+            .collect())
     }
 
     #[test]
@@ -117,13 +143,18 @@ mod tests {
         assert_eq!(selected(&[]).unwrap(), ["consul", "go-kit", "py-consul"]);
         assert_eq!(selected(&["consul"]).unwrap(), ["consul"]);
         assert_eq!(selected(&["cons"]).unwrap(), ["consul", "py-consul"]);
-        assert_eq!(selected(&["py", "kit", "go-kit"]).unwrap(), ["go-kit", "py-consul"]);
+        assert_eq!(
+            selected(&["py", "kit", "go-kit"]).unwrap(),
+            ["go-kit", "py-consul"]
+        );
         assert!(selected(&["consul", "typo"]).is_err());
     }
 
     #[test]
     fn a_split_suite_has_a_job_for_each_module() {
-        let [whole, split] = ["vault", "migration"].map(|name| Suite { name: name.to_owned() });
+        let [whole, split] = ["vault", "migration"].map(|name| Suite {
+            name: name.to_owned(),
+        });
         let names = |suite: &Suite| Vec::from_iter(suite.jobs().unwrap().iter().map(Job::name));
         assert_eq!(names(&whole), ["vault"]);
         assert_eq!(names(&split).len(), split.summaries().unwrap().len());

@@ -47,8 +47,12 @@ impl Job {
             None => (self.suite.source(), "pytest.log".to_owned()),
         };
         let mut pytest = isolate::command("pytest", TIME_MAX);
-        pytest.args(["--quiet", "--maxfail=3", "--durations=10"]).arg(tests);
-        pytest.env("PATH", env::join_paths(path)?).env("TRIBUNE", tribune);
+        pytest
+            .args(["--quiet", "--maxfail=3", "--durations=10"])
+            .arg(tests);
+        pytest
+            .env("PATH", env::join_paths(path)?)
+            .env("TRIBUNE", tribune);
         pytest.env("SUITE_PREPARED", self.suite.prepared());
         // Without a cache, each Python process would compile even the standard library again.
         pytest.env("PYTHONPYCACHEPREFIX", install::root().join("pycache"));
@@ -57,7 +61,11 @@ impl Job {
         let printed = String::from_utf8_lossy(&done.stdout);
         fs::write(self.suite.output().join(log), &*printed)?;
         let errors = String::from_utf8_lossy(&done.stderr);
-        ensure!(done.status.success(), "pytest: {}\n{printed}{errors}", done.status);
+        ensure!(
+            done.status.success(),
+            "pytest: {}\n{printed}{errors}",
+            done.status
+        );
         Ok(printed.lines().last().unwrap_or_default().to_owned())
     }
 }
@@ -76,7 +84,10 @@ impl Suite {
     pub fn summaries(&self) -> Result<Vec<String>> {
         let summary = |name: &String| {
             let text = fs::read_to_string(self.source().join(name))?;
-            let line = text.lines().next().and_then(|line| line.strip_prefix("\"\"\""));
+            let line = text
+                .lines()
+                .next()
+                .and_then(|line| line.strip_prefix("\"\"\""));
             let line = line.with_context(|| format!("{}/{name} has no docstring", self.name))?;
             Ok(line.trim_end_matches('"').to_owned())
         };
@@ -84,7 +95,10 @@ impl Suite {
     }
 
     pub fn jobs(&self) -> Result<Vec<Job>> {
-        let job = |module| Job { suite: self.clone(), module };
+        let job = |module| Job {
+            suite: self.clone(),
+            module,
+        };
         if !self.source().join("split.txt").exists() {
             return Ok(vec![job(None)]);
         }

@@ -22,7 +22,11 @@ impl Finding {
 
 impl Findings {
     pub fn add(&mut self, what: impl Into<String>, promised: Duration, measured: Duration) {
-        self.0.push(Finding { what: what.into(), promised, measured });
+        self.0.push(Finding {
+            what: what.into(),
+            promised,
+            measured,
+        });
     }
 
     /// An error with the times that are far beyond the limit.
@@ -36,17 +40,29 @@ impl Findings {
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let width = self.0.iter().map(|finding| finding.what.len()).max().unwrap_or_default();
+        let width = self
+            .0
+            .iter()
+            .map(|finding| finding.what.len())
+            .max()
+            .unwrap_or_default();
         writeln!(f, "{:width$}  promised  measured", "what")?;
         for finding in &self.0 {
-            let Finding { what, promised, measured } = finding;
+            let Finding {
+                what,
+                promised,
+                measured,
+            } = finding;
             let verdict = match finding.is_far_too_late() {
                 true => "  too late",
                 false if measured > promised => "  over, on this machine",
                 false => "",
             };
             let (promised, measured) = (promised.as_secs_f64(), measured.as_secs_f64());
-            writeln!(f, "{what:width$}  {promised:>6.1} s  {measured:>6.3} s{verdict}")?;
+            writeln!(
+                f,
+                "{what:width$}  {promised:>6.1} s  {measured:>6.3} s{verdict}"
+            )?;
         }
         Ok(())
     }

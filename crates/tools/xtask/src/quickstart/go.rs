@@ -16,7 +16,12 @@ pub fn play(agent: &Agent, programs: &Path, findings: &mut Findings) -> Result<(
     println!("== Go: register, three times over, and discover");
     for round in 1..=ROUNDS {
         let mut register = start(programs, "register", &[])?;
-        listens(agent, &mut register, &format!("go, round {round}"), findings)?;
+        listens(
+            agent,
+            &mut register,
+            &format!("go, round {round}"),
+            findings,
+        )?;
         if round == 1 {
             found(&start(programs, "discover", &[])?.finish()?)?;
         }
@@ -34,16 +39,24 @@ pub fn play(agent: &Agent, programs: &Path, findings: &mut Findings) -> Result<(
 pub fn balances_at_two_agents(program: &Path) -> Result<()> {
     println!("== Go: two copies of balanced at two agents");
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folder = program.parent().context("the folder of the program")?.to_owned();
+    let folder = program
+        .parent()
+        .context("the folder of the program")?
+        .to_owned();
     let path = std::env::join_paths([folder].into_iter().chain(std::env::split_paths(&path)))?;
     let mut script = command("./two-agents.sh");
-    script.current_dir(workspace::root().join("examples/go/balanced")).env("PATH", path);
+    script
+        .current_dir(workspace::root().join("examples/go/balanced"))
+        .env("PATH", path);
     // Its build then comes from the cache.
     script.envs(crate::programs::GO_ENVIRONMENT);
     let answers = Process::spawn("two-agents.sh", &mut script, None)?.finish()?;
     for port in ["9081", "9082"] {
         let count = answers.lines().filter(|line| line.ends_with(port)).count();
-        ensure!(count == 5, "{count} of 10 answers come from port {port}: {answers}");
+        ensure!(
+            count == 5,
+            "{count} of 10 answers come from port {port}: {answers}"
+        );
     }
     Ok(())
 }
@@ -61,9 +74,17 @@ pub fn listens(
 ) -> Result<()> {
     let listening = register.wait_for_log("listening")?;
     wait_until_equal("the service is offered", &true, || is_offered(agent))?;
-    findings.add(format!("{who}: listening, then passing"), SOON, listening.elapsed());
+    findings.add(
+        format!("{who}: listening, then passing"),
+        SOON,
+        listening.elapsed(),
+    );
     wait_until_equal("the service is in DNS", &true, || resolves(agent))?;
-    findings.add(format!("{who}: listening, then in DNS"), SOON, listening.elapsed());
+    findings.add(
+        format!("{who}: listening, then in DNS"),
+        SOON,
+        listening.elapsed(),
+    );
     Ok(())
 }
 
@@ -79,7 +100,9 @@ pub fn leaves(agent: &Agent, mut register: Process, findings: &mut Findings) -> 
 /// The output of `discover` after a greeting, for each way of discovery.
 pub fn found(said: &str) -> Result<()> {
     for way in ["health: ", "dns: "] {
-        let found = said.lines().any(|line| line.starts_with(way) && line.contains(GREETING));
+        let found = said
+            .lines()
+            .any(|line| line.starts_with(way) && line.contains(GREETING));
         ensure!(found, "discover did not find the service by {way}{said:?}");
     }
     Ok(())
@@ -87,12 +110,22 @@ pub fn found(said: &str) -> Result<()> {
 
 /// A service with a slow start is neither removed nor discoverable before it listens.
 fn start_late(agent: &Agent, programs: &Path, findings: &mut Findings) -> Result<Process> {
-    let mut register = start(programs, "register", &[&format!("-delay={}s", DELAY.as_secs())])?;
+    let mut register = start(
+        programs,
+        "register",
+        &[&format!("-delay={}s", DELAY.as_secs())],
+    )?;
     let registered = register.wait_for_log("registered")?;
     while registered.elapsed() < DELAY - ALMOST {
         let after = registered.elapsed();
-        ensure!(is_critical(agent)?, "not critical {after:?} after it registered");
-        ensure!(!resolves(agent)?, "DNS names a service that does not listen yet");
+        ensure!(
+            is_critical(agent)?,
+            "not critical {after:?} after it registered"
+        );
+        ensure!(
+            !resolves(agent)?,
+            "DNS names a service that does not listen yet"
+        );
         thread::sleep(PAUSE);
     }
     listens(agent, &mut register, "go, late", findings)?;
@@ -102,7 +135,10 @@ fn start_late(agent: &Agent, programs: &Path, findings: &mut Findings) -> Result
 fn killed(agent: &Agent, register: Process, findings: &mut Findings) -> Result<()> {
     register.kill();
     let critical = wait_until_equal("the service is critical", &true, || is_critical(agent))?;
-    ensure!(!is_offered(agent)? && !resolves(agent)?, "a critical service is still offered");
+    ensure!(
+        !is_offered(agent)? && !resolves(agent)?,
+        "a critical service is still offered"
+    );
     findings.add("killed, then critical", CHECK_TIME, critical);
     let gone = wait_until_gone(agent)?;
     findings.add("critical, then gone", CHECK_TIME, gone);
@@ -112,9 +148,17 @@ fn killed(agent: &Agent, register: Process, findings: &mut Findings) -> Result<(
 fn config(agent: &Agent, programs: &Path, findings: &mut Findings) -> Result<()> {
     agent.put(KEY, "good morning")?;
     let config = start(programs, "config", &[])?;
-    findings.add("go: config serves what the key holds", SOON, greets("good morning")?);
+    findings.add(
+        "go: config serves what the key holds",
+        SOON,
+        greets("good morning")?,
+    );
     agent.put(KEY, "good evening")?;
-    findings.add("go: config serves what the key was changed to", SOON, greets("good evening")?);
+    findings.add(
+        "go: config serves what the key was changed to",
+        SOON,
+        greets("good evening")?,
+    );
     config.kill();
     Ok(())
 }
@@ -123,7 +167,10 @@ fn config(agent: &Agent, programs: &Path, findings: &mut Findings) -> Result<()>
 pub fn greets(greeting: &str) -> Result<Duration> {
     let to = ([127, 0, 0, 1], CONFIG_PORT).into();
     wait_until_equal("the greeting is served", &greeting.to_owned(), || {
-        Ok(http::request(to, "GET", "/", &[], None)?.good()?.trim().to_owned())
+        Ok(http::request(to, "GET", "/", &[], None)?
+            .good()?
+            .trim()
+            .to_owned())
     })
 }
 
@@ -141,14 +188,19 @@ fn is_offered(agent: &Agent) -> Result<bool> {
 fn resolves(agent: &Agent) -> Result<bool> {
     let dns = (agent.http.ip(), DNS_PORT).into();
     let lines = dig(dns, "my-service.service.consul. SRV")?;
-    Ok(lines.iter().any(|line| line.starts_with("answer ") && line != "answer 0"))
+    Ok(lines
+        .iter()
+        .any(|line| line.starts_with("answer ") && line != "answer 0"))
 }
 
 /// Waits until neither the catalog, nor the agent, nor DNS know the service.
 fn wait_until_gone(agent: &Agent) -> Result<Duration> {
     wait_until("the service is gone", || {
         let known = agent.get(HEALTH)? + &agent.get("/v1/agent/services")?;
-        ensure!(!known.contains("my-service") && !resolves(agent)?, "{known}");
+        ensure!(
+            !known.contains("my-service") && !resolves(agent)?,
+            "{known}"
+        );
         Ok(())
     })
 }

@@ -30,20 +30,33 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     let folder = workspace::target().join("quickstart");
     if options.inside {
-        let program = options.program.as_deref().context("--inside needs --program")?;
+        let program = options
+            .program
+            .as_deref()
+            .context("--inside needs --program")?;
         return play(program, &folder);
     }
     let program = workspace::program_or(options.program.as_deref())?;
-    let examples = ["--bin=register", "--bin=discover", "--bin=config", "--bin=balanced"];
+    let examples = [
+        "--bin=register",
+        "--bin=discover",
+        "--bin=config",
+        "--bin=balanced",
+    ];
     let mut build = workspace::cargo();
-    workspace::step("build the Rust examples", build.args(["build", "--quiet"]).args(examples))?;
+    workspace::step(
+        "build the Rust examples",
+        build.args(["build", "--quiet"]).args(examples),
+    )?;
     build_go(&folder)?;
     if !isolate::is_possible() {
         println!("no namespaces here: the examples use the ports of this machine");
         check_ports()?;
     }
     let mut inside = isolate::this_tool(TIME_MAX);
-    inside.args(["quickstart", "--inside", "--program"]).arg(program);
+    inside
+        .args(["quickstart", "--inside", "--program"])
+        .arg(program);
     workspace::step("examples", &mut inside)
 }
 
@@ -64,7 +77,10 @@ fn build_go(folder: &Path) -> Result<()> {
 fn check_ports() -> Result<()> {
     for port in PORTS {
         let is_free = TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
-        ensure!(is_free, "port {port} is in use: end what listens there, or run as root");
+        ensure!(
+            is_free,
+            "port {port} is in use: end what listens there, or run as root"
+        );
     }
     Ok(())
 }

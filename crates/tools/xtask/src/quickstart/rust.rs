@@ -18,8 +18,14 @@ pub fn play(agent: &Agent, programs: &Path, findings: &mut Findings) -> Result<(
     go::listens(agent, &mut register, "rust", findings)?;
     go::found(&discover.finish()?)?;
     let balanced = start(programs, "balanced", &[])?.finish()?;
-    let answers = balanced.lines().filter(|line| line.contains(go::GREETING)).count();
-    ensure!(answers == BALANCED_REQUESTS, "balanced did not get all answers: {balanced:?}");
+    let answers = balanced
+        .lines()
+        .filter(|line| line.contains(go::GREETING))
+        .count();
+    ensure!(
+        answers == BALANCED_REQUESTS,
+        "balanced did not get all answers: {balanced:?}"
+    );
     go::leaves(agent, register, findings)?;
     println!("== Rust: a greeting set under a lock, by many at once");
     agent.put(go::KEY, "before")?;
@@ -27,7 +33,9 @@ pub fn play(agent: &Agent, programs: &Path, findings: &mut Findings) -> Result<(
     serve.wait_for_log("listening")?;
     // At its start, compare-and-set with index 0 did not change the existing key.
     go::greets("before")?;
-    let setters = SETTERS.iter().map(|word| start(programs, "config", &["set", word]));
+    let setters = SETTERS
+        .iter()
+        .map(|word| start(programs, "config", &["set", word]));
     for mut setter in setters.collect::<Result<Vec<_>>>()? {
         setter.finish()?;
     }

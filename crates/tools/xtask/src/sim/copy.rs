@@ -13,11 +13,17 @@ use crate::workspace::{self, Tree};
 /// Creates or updates the copy with this name.
 pub fn with_edits(name: &str, list: &'static str) -> Result<Tree> {
     let (root, folder) = (workspace::root(), workspace::target().join(name));
-    let copy = Tree { root: folder.join("source"), target: folder.join("build") };
+    let copy = Tree {
+        root: folder.join("source"),
+        target: folder.join("build"),
+    };
     let mut edited = edited_files(&root.join("crates"), list)?;
     let mut copied = BTreeSet::new();
     for file in workspace::files()? {
-        let bytes = match file.strip_prefix("crates/").and_then(|file| edited.remove(file)) {
+        let bytes = match file
+            .strip_prefix("crates/")
+            .and_then(|file| edited.remove(file))
+        {
             Some(text) => text.into_bytes(),
             None => fs::read(root.join(&file))?,
         };

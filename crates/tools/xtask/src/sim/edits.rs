@@ -35,7 +35,11 @@ impl Bug {
 pub fn entries(list: &'static str) -> impl Iterator<Item = Bug> {
     list.split("\n=== ").skip(1).map(|text| {
         let mut words = text.lines().next().unwrap_or_default().split_whitespace();
-        Bug { name: words.next().unwrap_or_default(), scenario: words.collect(), text }
+        Bug {
+            name: words.next().unwrap_or_default(),
+            scenario: words.collect(),
+            text,
+        }
     })
 }
 
@@ -51,7 +55,11 @@ fn edits(text: &'static str) -> Option<Vec<Edit>> {
     for line in text.lines() {
         match line.split_at_checked(2) {
             Some(("@ ", path)) => file = path,
-            Some(("- ", old)) => edits.push(Edit { file, old, new: String::new() }),
+            Some(("- ", old)) => edits.push(Edit {
+                file,
+                old,
+                new: String::new(),
+            }),
             Some(("+ ", new)) => edits.last_mut()?.new.extend([new, "\n"]),
             _ => {}
         }
@@ -74,8 +82,14 @@ pub fn edited_files(crates: &Path, list: &'static str) -> Result<BTreeMap<&'stat
             let read = || std::fs::read_to_string(crates.join(file)).context(file);
             let text: String = files.remove(file).map_or_else(read, Ok)?;
             let count = text.matches(old).count();
-            ensure!(count == 1, "{file} has `{old}` {count} times: adapt the edit of {name}");
-            files.insert(file, text.replace(old, &new.replace("$ON", &is_on).replace("$OLD", old)));
+            ensure!(
+                count == 1,
+                "{file} has `{old}` {count} times: adapt the edit of {name}"
+            );
+            files.insert(
+                file,
+                text.replace(old, &new.replace("$ON", &is_on).replace("$OLD", old)),
+            );
         }
     }
     Ok(files)
@@ -90,7 +104,9 @@ mod tests {
         for bug in entries(BUGS) {
             assert!(bug.world().is_some(), "{} has no --world", bug.name);
         }
-        let bug = entries("\n=== lost-root --hours 1 --world roots --ops 5").next().unwrap();
+        let bug = entries("\n=== lost-root --hours 1 --world roots --ops 5")
+            .next()
+            .unwrap();
         assert_eq!(bug.world(), Some("roots"));
     }
 

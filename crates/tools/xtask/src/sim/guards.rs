@@ -19,7 +19,8 @@ pub fn run() -> Result<()> {
         let says = |switched_off: &str, result: &str| {
             let mut test = workspace::cargo();
             test.args(["test", "--test=cluster", name]);
-            test.env("TRIBUNE_PROGRAM", &program).env(VARIABLE, switched_off);
+            test.env("TRIBUNE_PROGRAM", &program)
+                .env(VARIABLE, switched_off);
             let output = test.output()?;
             let printed = String::from_utf8_lossy(&output.stdout);
             if !printed.contains(result) {

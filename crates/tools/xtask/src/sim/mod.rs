@@ -46,7 +46,10 @@ pub struct Options {
 
 impl Options {
     pub fn for_one_minute() -> Self {
-        Self { args: vec!["--seconds=60".to_owned()], ..Self::default() }
+        Self {
+            args: vec!["--seconds=60".to_owned()],
+            ..Self::default()
+        }
     }
 }
 
@@ -57,7 +60,11 @@ pub fn run(options: &Options) -> Result<()> {
     if options.bug.is_some() || options.plant_rate.is_some() {
         return plant(options);
     }
-    let tree = if options.planted_build { planted()? } else { Tree::own() };
+    let tree = if options.planted_build {
+        planted()?
+    } else {
+        Tree::own()
+    };
     if options.tests {
         let mut tests = cargo(&tree, "test");
         tests.envs(ALLOCATOR);
@@ -69,13 +76,20 @@ pub fn run(options: &Options) -> Result<()> {
     run.args(options.world.iter().map(|world| format!("--world={world}")));
     run.args(options.seed.map(|seed| format!("--seed={seed}")));
     workspace::step("sim", run.args(&options.args))?;
-    if options.planted_build { compare_with_unedited(&simulator) } else { Ok(()) }
+    if options.planted_build {
+        compare_with_unedited(&simulator)
+    } else {
+        Ok(())
+    }
 }
 
 fn plant(options: &Options) -> Result<()> {
     let is_chosen = |bug: &Bug| {
         options.bug.as_deref().is_none_or(|name| name == bug.name)
-            && options.world.as_deref().is_none_or(|world| bug.world() == Some(world))
+            && options
+                .world
+                .as_deref()
+                .is_none_or(|world| bug.world() == Some(world))
     };
     let bugs: Vec<Bug> = entries(BUGS).filter(is_chosen).collect();
     ensure!(
@@ -102,11 +116,24 @@ fn compare_with_unedited(planted: &Path) -> Result<()> {
     let worlds: BTreeSet<&str> = entries(BUGS).filter_map(|bug| bug.world()).collect();
     for world in worlds {
         let trace = |simulator: &Path| {
-            let size = ["--seed=1", "--seeds=1", "--hours=0.02", "--ops=300", "--servers=3"];
-            workspace::output(Command::new(simulator).args(["--one", "--world", world]).args(size))
+            let size = [
+                "--seed=1",
+                "--seeds=1",
+                "--hours=0.02",
+                "--ops=300",
+                "--servers=3",
+            ];
+            workspace::output(
+                Command::new(simulator)
+                    .args(["--one", "--world", world])
+                    .args(size),
+            )
         };
         let is_same = trace(planted)? == trace(&unedited)?;
-        ensure!(is_same, "an edit changes the world {world:?} while its bug is off");
+        ensure!(
+            is_same,
+            "an edit changes the world {world:?} while its bug is off"
+        );
     }
     Ok(())
 }

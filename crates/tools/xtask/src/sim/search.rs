@@ -35,7 +35,9 @@ fn find(simulator: &Path, bug: &Bug, first_seed: u64, times: u64) -> Result<Stri
     let worlds_max = WORLDS_MAX.saturating_mul(times);
     for worlds in 1..=worlds_max {
         let seed = first_seed.wrapping_add(worlds - 1);
-        let Some(rule) = broken_rule(&mut world(simulator, bug, seed))? else { continue };
+        let Some(rule) = broken_rule(&mut world(simulator, bug, seed))? else {
+            continue;
+        };
         if let Some(rule) = broken_rule(world(simulator, bug, seed).env_remove(VARIABLE))? {
             let scenario = bug.scenario.join(" ");
             let replay = format!("cargo xtask sim --seed {seed} --seeds 1 {scenario}");
@@ -46,7 +48,9 @@ fn find(simulator: &Path, bug: &Bug, first_seed: u64, times: u64) -> Result<Stri
         found += 1;
         if found == times {
             let (took, rules) = (started.elapsed(), Vec::from_iter(rules).join("; "));
-            return Ok(format!("{found} of {worlds} worlds, {took:.1?}, seed {seed}: {rules}"));
+            return Ok(format!(
+                "{found} of {worlds} worlds, {took:.1?}, seed {seed}: {rules}"
+            ));
         }
     }
     bail!("found in {found} of {worlds_max} worlds; give it a narrower scenario")
@@ -55,8 +59,13 @@ fn find(simulator: &Path, bug: &Bug, first_seed: u64, times: u64) -> Result<Stri
 /// The simulator in one world of a bug's scenario, with that bug turned on.
 pub fn world(simulator: &Path, bug: &Bug, seed: u64) -> Command {
     let mut world = Command::new(simulator);
-    world.args(["--seeds=1", &format!("--seed={seed}")]).args(&bug.scenario);
-    world.env(VARIABLE, bug.name).env("RUST_BACKTRACE", "0").envs(super::ALLOCATOR);
+    world
+        .args(["--seeds=1", &format!("--seed={seed}")])
+        .args(&bug.scenario);
+    world
+        .env(VARIABLE, bug.name)
+        .env("RUST_BACKTRACE", "0")
+        .envs(super::ALLOCATOR);
     world
 }
 
@@ -65,7 +74,11 @@ fn broken_rule(world: &mut Command) -> Result<Option<String>> {
     let text = String::from_utf8_lossy(&output.stdout);
     let rule = text.trim().strip_prefix("broken: ").map(str::to_owned);
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() || rule.is_some(), "{}: {errors}", output.status);
+    ensure!(
+        output.status.success() || rule.is_some(),
+        "{}: {errors}",
+        output.status
+    );
     Ok(rule)
 }
 

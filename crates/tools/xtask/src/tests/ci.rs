@@ -10,15 +10,30 @@ fn bash(lines: &str) -> (String, Option<i32>) {
     let git = "git() { cat $results/changed 2>/dev/null; }";
     let script = format!("budget_s=2100 limit_s=5100; {git}; source .ci/parts.sh; {lines}");
     let mut bash = Command::new("bash");
-    let done = bash.args(["-uc", &script]).current_dir(root).output().expect("bash");
-    (String::from_utf8_lossy(&done.stdout).into_owned(), done.status.code())
+    let done = bash
+        .args(["-uc", &script])
+        .current_dir(root)
+        .output()
+        .expect("bash");
+    (
+        String::from_utf8_lossy(&done.stdout).into_owned(),
+        done.status.code(),
+    )
 }
 
 #[test]
 #[cfg_attr(tribune_portable, ignore = "needs bash 4 and GNU tools")]
 fn the_remaining_time_is_never_negative() {
-    for (arguments, left) in [("100 150 60", "10"), ("100 100 60", "60"), ("100 500 60", "0")] {
-        assert_eq!(bash(&format!("left {arguments}")).0.trim(), left, "{arguments}");
+    for (arguments, left) in [
+        ("100 150 60", "10"),
+        ("100 100 60", "60"),
+        ("100 500 60", "0"),
+    ] {
+        assert_eq!(
+            bash(&format!("left {arguments}")).0.trim(),
+            left,
+            "{arguments}"
+        );
     }
 }
 
@@ -39,7 +54,10 @@ fn the_summary_has_the_notes_of_the_parts_that_ran() {
     let parts = "part a 1 true; note a 'seed 7'; part b 1 true; note b 'seed 8'";
     let (said, code) = bash(&format!("{parts}; run_parts a"));
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("\nseed 7\n") && !said.contains("seed 8"), "{said}");
+    assert!(
+        said.contains("\nseed 7\n") && !said.contains("seed 8"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -49,10 +67,19 @@ fn a_failed_part_is_named_and_stops_only_those_that_need_it() {
                  part built 1 --needs bad echo began";
     let (said, code) = bash(&format!("{parts}; run_parts"));
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("\nbroken\n") && said.contains("\nran\n"), "{said}");
-    assert!(said.contains("built: not started, it needs bad") && !said.contains("began"), "{said}");
+    assert!(
+        said.contains("\nbroken\n") && said.contains("\nran\n"),
+        "{said}"
+    );
+    assert!(
+        said.contains("built: not started, it needs bad") && !said.contains("began"),
+        "{said}"
+    );
     let verdict = said.lines().last().unwrap();
-    assert!(verdict.starts_with("CI FAILED: bad (3)") && verdict.contains("built"), "{said}");
+    assert!(
+        verdict.starts_with("CI FAILED: bad (3)") && verdict.contains("built"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -62,7 +89,10 @@ fn a_named_part_runs_with_what_it_needs_and_nothing_else() {
                  part other 1 false; part c 1 --needs b --after other printf '<%s>\\n' 'two words'";
     let (said, code) = bash(&format!("{parts}; run_parts c"));
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("\nb ") && said.contains("\n<two words>\n"), "{said}");
+    assert!(
+        said.contains("\nb ") && said.contains("\n<two words>\n"),
+        "{said}"
+    );
     assert!(!said.contains("other"), "{said}");
 }
 
@@ -77,10 +107,22 @@ fn the_order_holds_without_the_parts_in_between() {
 #[cfg_attr(tribune_portable, ignore = "needs bash 4 and GNU tools")]
 fn a_wrong_name_or_budget_runs_nothing() {
     for (lines, expected) in [
-        ("part a 1 true; run_parts a b", "there is no part \"b\"; the parts are: a\n"),
-        ("part a 0.5 true; run_parts", "the budget of a must be a number of minutes\n"),
-        ("part a 1 true; part a 1 true; run_parts", "two parts are named a\n"),
-        ("part a 1 --after b true; run_parts", "a waits for b, which is not declared before it\n"),
+        (
+            "part a 1 true; run_parts a b",
+            "there is no part \"b\"; the parts are: a\n",
+        ),
+        (
+            "part a 0.5 true; run_parts",
+            "the budget of a must be a number of minutes\n",
+        ),
+        (
+            "part a 1 true; part a 1 true; run_parts",
+            "two parts are named a\n",
+        ),
+        (
+            "part a 1 --after b true; run_parts",
+            "a waits for b, which is not declared before it\n",
+        ),
     ] {
         assert_eq!(bash(lines), (expected.to_owned(), Some(2)));
     }
@@ -90,7 +132,10 @@ fn a_wrong_name_or_budget_runs_nothing() {
 #[cfg_attr(tribune_portable, ignore = "needs bash 4 and GNU tools")]
 fn the_list_shows_the_commands() {
     let listed = bash("part a 1 cargo test; part b 2 --needs a false 'x;y'; run_parts --list");
-    assert_eq!(listed, ("a: cargo test\nb: false x;y\n".to_owned(), Some(0)));
+    assert_eq!(
+        listed,
+        ("a: cargo test\nb: false x;y\n".to_owned(), Some(0))
+    );
 }
 
 #[test]
@@ -98,10 +143,16 @@ fn the_list_shows_the_commands() {
 fn a_part_is_limited_to_the_remaining_time() {
     let (said, code) = bash("left() { echo 1; }; part hung 5 tail -f /dev/null; run_parts");
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("##### hung: stopped after 1 seconds"), "{said}");
+    assert!(
+        said.contains("##### hung: stopped after 1 seconds"),
+        "{said}"
+    );
     let (said, code) = bash("limit_s=0; part late 5 echo began; run_parts");
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("##### late: not started") && !said.contains("\nbegan"), "{said}");
+    assert!(
+        said.contains("##### late: not started") && !said.contains("\nbegan"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -139,7 +190,10 @@ fn a_waiting_part_does_not_start_after_an_interrupt() {
     let parts = format!("part a 1 sh -c \"{interrupt}\"; part b 1 --after a true");
     let (said, code) = bash(&format!("{parts}; run_parts"));
     assert_eq!(code, Some(130), "{said}");
-    assert!(said.contains("##### a starts") && !said.contains("##### b starts"), "{said}");
+    assert!(
+        said.contains("##### a starts") && !said.contains("##### b starts"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -151,5 +205,8 @@ fn a_part_must_not_change_the_sources() {
     let part = "part a 1 sh -c \"echo '?? new' >>$results/changed\"";
     let (said, code) = bash(&format!("{before}; {part}; run_parts"));
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.ends_with("changed:\n?? new\nCI FAILED: changed files\n"), "{said}");
+    assert!(
+        said.ends_with("changed:\n?? new\nCI FAILED: changed files\n"),
+        "{said}"
+    );
 }

@@ -51,12 +51,23 @@ impl Build {
             .env("FAILING", failing.unwrap_or_default())
             .output()
             .unwrap();
-        let calls = String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect();
-        Build { calls, succeeded: output.status.success() }
+        let calls = String::from_utf8(output.stdout)
+            .unwrap()
+            .lines()
+            .map(str::to_owned)
+            .collect();
+        Build {
+            calls,
+            succeeded: output.status.success(),
+        }
     }
 
     fn compilers(&self) -> String {
-        let names: Vec<_> = self.calls.iter().filter_map(|call| call.split(' ').next()).collect();
+        let names: Vec<_> = self
+            .calls
+            .iter()
+            .filter_map(|call| call.split(' ').next())
+            .collect();
         names.join(", ")
     }
 }
@@ -78,7 +89,11 @@ fn in_ci_clippy_compiles_tests_and_lints_untested_targets_separately() {
         (UNTESTED_PROGRAM, BUILD_SCRIPT, "clippy-driver"),
     ] {
         let build = Build::run(FOR_CI, manifest, arguments, None);
-        assert_eq!(build.compilers(), compilers, "{arguments} with {manifest:?}");
+        assert_eq!(
+            build.compilers(),
+            compilers,
+            "{arguments} with {manifest:?}"
+        );
         assert!(build.succeeded, "{arguments} with {manifest:?}");
     }
 }
@@ -92,7 +107,11 @@ fn in_the_quick_check_clippy_runs_before_rustc() {
         (UNTESTED_PROGRAM, BUILD_SCRIPT, "rustc"),
     ] {
         let build = Build::run(FOR_QUICK_CHECK, manifest, arguments, None);
-        assert_eq!(build.compilers(), compilers, "{arguments} with {manifest:?}");
+        assert_eq!(
+            build.compilers(),
+            compilers,
+            "{arguments} with {manifest:?}"
+        );
     }
 }
 
@@ -101,8 +120,14 @@ fn a_separate_run_of_clippy_denies_warnings_and_touches_no_result_of_the_build()
     let arguments = format!("{LIBRARY} --json=short,artifacts -C incremental=cache");
     let build = Build::run(FOR_QUICK_CHECK, UNTESTED_LIBRARY, &arguments, None);
     let (before_file, after_file) = build.calls[0].split_once(".rmeta").unwrap();
-    assert!(before_file.contains(" --emit=dep-info,metadata=linted/a/"), "{before_file}");
-    assert_eq!(after_file, " --json=short -C incremental=cache-clippy -D warnings");
+    assert!(
+        before_file.contains(" --emit=dep-info,metadata=linted/a/"),
+        "{before_file}"
+    );
+    assert_eq!(
+        after_file,
+        " --json=short -C incremental=cache-clippy -D warnings"
+    );
 }
 
 #[test]
@@ -110,7 +135,11 @@ fn the_build_fails_if_either_compiler_does() {
     for wrapper in [FOR_CI, FOR_QUICK_CHECK] {
         for compiler in ["rustc", "clippy-driver"] {
             let build = Build::run(wrapper, UNTESTED_LIBRARY, LIBRARY, Some(compiler));
-            assert!(build.compilers().ends_with(compiler), "{wrapper}: {:?}", build.calls);
+            assert!(
+                build.compilers().ends_with(compiler),
+                "{wrapper}: {:?}",
+                build.calls
+            );
             assert!(!build.succeeded, "{wrapper} hides a failure of {compiler}");
         }
     }
@@ -138,7 +167,11 @@ struct Target {
 /// What `has_no_unit_tests` in `.ci/clippy.sh` says about a target of this kind.
 fn wrappers_lint_separately(manifest: &Path, kind: &str) -> bool {
     Command::new("bash")
-        .args(["-c", "source .ci/clippy.sh; has_no_unit_tests --crate-type $0", kind])
+        .args([
+            "-c",
+            "source .ci/clippy.sh; has_no_unit_tests --crate-type $0",
+            kind,
+        ])
         .current_dir(workspace::root())
         .env("CARGO_MANIFEST_DIR", manifest.parent().unwrap())
         .status()
@@ -147,13 +180,20 @@ fn wrappers_lint_separately(manifest: &Path, kind: &str) -> bool {
 }
 
 #[test]
-#[cfg_attr(tribune_portable, ignore = "needs cargo, which does not start in `.ci/like-a-mac`")]
+#[cfg_attr(
+    tribune_portable,
+    ignore = "needs cargo, which does not start in `.ci/like-a-mac`"
+)]
 fn the_wrappers_agree_with_cargo_on_which_targets_have_no_tests() {
     let mut cargo = workspace::cargo();
     let json = workspace::output(cargo.args(["metadata", "--no-deps", "--format-version=1"]));
     let metadata: Metadata = serde_json::from_str(&json.unwrap()).unwrap();
     for package in metadata.packages {
-        for target in package.targets.iter().filter(|target| target.kind != ["custom-build"]) {
+        for target in package
+            .targets
+            .iter()
+            .filter(|target| target.kind != ["custom-build"])
+        {
             assert_eq!(
                 wrappers_lint_separately(&package.manifest_path, &target.kind[0]),
                 !target.test,

@@ -10,7 +10,10 @@ fn read(path: &str) -> String {
 fn the_libraries_require_one_version_of_the_seam() {
     for path in ["crates/client/Cargo.toml", "crates/net/balancer/Cargo.toml"] {
         let manifest = read(path);
-        let line = manifest.lines().find(|line| line.starts_with("tribune-os")).unwrap();
+        let line = manifest
+            .lines()
+            .find(|line| line.starts_with("tribune-os"))
+            .unwrap();
         assert!(line.contains(r#"version = "="#), "{path}: {line}");
     }
 }

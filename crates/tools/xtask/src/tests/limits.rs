@@ -22,7 +22,9 @@ fn constant(source: &str, name: &str) -> Option<(String, String)> {
     let (kind, after) = after.split_once('=')?;
     let (value, _) = after.split_once(';')?;
     // The tables show the limits on Linux.
-    let on_linux = value.split_once("(linux_forms) {").and_then(|(_, rest)| rest.split('}').next());
+    let on_linux = value
+        .split_once("(linux_forms) {")
+        .and_then(|(_, rest)| rest.split('}').next());
     let value = on_linux.unwrap_or(value);
     Some((kind.trim().to_owned(), value.trim().to_owned()))
 }
@@ -72,8 +74,12 @@ fn sources(folder: &Path, found: &mut Vec<String>) {
             sources(&path, found);
         } else if path.extension().is_some_and(|ending| ending == "rs") {
             let source = read(&path);
-            found
-                .push(source.split_inclusive(';').filter(|text| text.contains("const ")).collect());
+            found.push(
+                source
+                    .split_inclusive(';')
+                    .filter(|text| text.contains("const "))
+                    .collect(),
+            );
         }
     }
 }
@@ -81,19 +87,33 @@ fn sources(folder: &Path, found: &mut Vec<String>) {
 #[test]
 fn the_tables_of_limits_match_the_code() {
     let page = read(&root().join("docs/user/limits.md"));
-    let rows = page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| what |"));
-    let names = include_str!("limits.txt").lines().filter(|line| !line.starts_with('#'));
+    let rows = page
+        .lines()
+        .filter(|line| line.starts_with("| ") && !line.starts_with("| what |"));
+    let names = include_str!("limits.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'));
     let (rows, names): (Vec<&str>, Vec<&str>) = (rows.collect(), names.collect());
-    assert_eq!(rows.len(), names.len(), "tests/limits.txt has a constant for each row");
+    assert_eq!(
+        rows.len(),
+        names.len(),
+        "tests/limits.txt has a constant for each row"
+    );
     let mut texts = Vec::new();
     sources(&root().join("crates"), &mut texts);
     // Several constants may have one name: each is found once.
     let mut values: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (row, name) in rows.into_iter().zip(names) {
-        let limit = row.trim_end_matches(" |").rsplit_once("| ").expect("two cells").1;
+        let limit = row
+            .trim_end_matches(" |")
+            .rsplit_once("| ")
+            .expect("two cells")
+            .1;
         let of_name = values.entry(name).or_insert_with(|| {
             let constants = texts.iter().filter_map(|source| constant(source, name));
-            constants.filter_map(|(kind, value)| shown(name, &kind, &value)).collect()
+            constants
+                .filter_map(|(kind, value)| shown(name, &kind, &value))
+                .collect()
         });
         let found = of_name.iter().position(|value| value == limit);
         of_name.remove(found.unwrap_or_else(|| panic!("{row}: {name} is {of_name:?}")));

@@ -18,13 +18,24 @@ fn publish(tag: &str, package: &str) -> Result<String, String> {
     write(".ci/release", &read(".ci/release"));
     write("Cargo.toml", &read("Cargo.toml"));
     write("dist/a.deb", package);
-    write("dist/SHA256SUMS", &format!("{}  a.deb\n", checksums::sha256(b"built")));
+    write(
+        "dist/SHA256SUMS",
+        &format!("{}  a.deb\n", checksums::sha256(b"built")),
+    );
     let mut bash = Command::new("bash");
-    bash.env("BASH_FUNC_gh%%", "() { echo gh \"$@\"; }").env("LC_ALL", "C");
-    let done =
-        bash.arg(project.path().join(".ci/release")).args(["publish", tag]).output().unwrap();
+    bash.env("BASH_FUNC_gh%%", "() { echo gh \"$@\"; }")
+        .env("LC_ALL", "C");
+    let done = bash
+        .arg(project.path().join(".ci/release"))
+        .args(["publish", tag])
+        .output()
+        .unwrap();
     let printed = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
-    if done.status.success() { Ok(printed) } else { Err(printed) }
+    if done.status.success() {
+        Ok(printed)
+    } else {
+        Err(printed)
+    }
 }
 
 #[test]
@@ -32,8 +43,19 @@ fn publish(tag: &str, package: &str) -> Result<String, String> {
 fn a_release_has_the_tag_of_its_version_and_intact_files() {
     let tag = concat!("v", env!("CARGO_PKG_VERSION"));
     let call = publish(tag, "built").unwrap();
-    assert!(call.starts_with(&format!("gh release create {tag} ")), "{call}");
+    assert!(
+        call.starts_with(&format!("gh release create {tag} ")),
+        "{call}"
+    );
     assert!(call.ends_with(" dist/SHA256SUMS dist/a.deb\n"), "{call}");
-    assert!(publish("v0.0.1", "built").unwrap_err().starts_with("the tag is v0.0.1, but"));
-    assert!(publish(tag, "damaged").unwrap_err().starts_with("a.deb: FAILED"));
+    assert!(
+        publish("v0.0.1", "built")
+            .unwrap_err()
+            .starts_with("the tag is v0.0.1, but")
+    );
+    assert!(
+        publish(tag, "damaged")
+            .unwrap_err()
+            .starts_with("a.deb: FAILED")
+    );
 }

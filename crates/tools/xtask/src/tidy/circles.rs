@@ -25,16 +25,27 @@ struct Module<'a> {
 pub fn judge(files: &[Source]) -> Vec<Complaint> {
     let modules: Modules = files.iter().filter_map(module).collect();
     let imports = BTreeMap::from_iter(modules.iter().map(|(name, module)| {
-        let found = module.used.iter().filter_map(|path| resolve(&modules, name, path, 0));
+        let found = module
+            .used
+            .iter()
+            .filter_map(|path| resolve(&modules, name, path, 0));
         (module.file, found.collect())
     }));
     let reached = BTreeMap::from_iter(imports.keys().map(|file| (*file, reach(&imports, file))));
     let complaint = |Module { file, .. }: &Module| {
-        let circle =
-            Vec::from_iter(reached[file].iter().copied().filter(|it| reached[it].contains(file)));
+        let circle = Vec::from_iter(
+            reached[file]
+                .iter()
+                .copied()
+                .filter(|it| reached[it].contains(file)),
+        );
 
         (circle.len() > CIRCLE_FILES_MAX && circle[0] == *file).then(|| {
-            let found = format!("{} files import each other: {}", circle.len(), circle.join(" "));
+            let found = format!(
+                "{} files import each other: {}",
+                circle.len(),
+                circle.join(" ")
+            );
             Complaint::new(
                 file,
                 0,
@@ -47,10 +58,19 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
 }
 
 fn module(source: &Source) -> Option<(ItemPath, Module<'_>)> {
-    let (folder, rest) =
-        source.path.strip_prefix("crates/")?.strip_suffix(".rs")?.split_once("/src/")?;
-    let parts = rest.split('/').filter(|part| !["mod", "lib"].contains(part));
-    let mut module = Module { file: &source.path, used: Vec::new(), imported: Vec::new() };
+    let (folder, rest) = source
+        .path
+        .strip_prefix("crates/")?
+        .strip_suffix(".rs")?
+        .split_once("/src/")?;
+    let parts = rest
+        .split('/')
+        .filter(|part| !["mod", "lib"].contains(part));
+    let mut module = Module {
+        file: &source.path,
+        used: Vec::new(),
+        imported: Vec::new(),
+    };
     let mut lines = source.own().map(|(_, line)| line.trim_start());
     while let Some(line) = lines.next() {
         let item = without_visibility(line);
@@ -62,10 +82,21 @@ fn module(source: &Source) -> Option<(ItemPath, Module<'_>)> {
             }
             module.imported.extend(paths);
         } else if item.contains("::") {
-            module.used.extend(outside_strings_and_comment(item).into_iter().flat_map(paths_in));
+            module.used.extend(
+                outside_strings_and_comment(item)
+                    .into_iter()
+                    .flat_map(paths_in),
+            );
         }
     }
-    Some(([folder].into_iter().chain(parts).map(str::to_owned).collect(), module))
+    Some((
+        [folder]
+            .into_iter()
+            .chain(parts)
+            .map(str::to_owned)
+            .collect(),
+        module,
+    ))
 }
 
 /// Removes `pub`, `pub(crate)` and so on from the start of a line.
@@ -117,9 +148,16 @@ fn paths_in(code: &str) -> Vec<ItemPath> {
 fn expand(tree: &str) -> Vec<ItemPath> {
     let (mut prefixes, mut all) = (Vec::<ItemPath>::new(), Vec::new());
     for piece in tree.split_inclusive(['{', ',', '}']) {
-        let name = piece.trim_end_matches(['{', ',', '}']).split_whitespace().next();
+        let name = piece
+            .trim_end_matches(['{', ',', '}'])
+            .split_whitespace()
+            .next();
         let mut path = prefixes.last().cloned().unwrap_or_default();
-        path.extend(name.unwrap_or_default().split_terminator("::").map(str::to_owned));
+        path.extend(
+            name.unwrap_or_default()
+                .split_terminator("::")
+                .map(str::to_owned),
+        );
         if piece.ends_with('{') {
             prefixes.push(path);
         } else if name.is_some() {
@@ -146,7 +184,12 @@ fn resolve<'a>(
             _ if modules.contains_key(&[&at, &path[number..=number]].concat()) => {
                 at.push(part.clone())
             }
-            _ => match modules.get(&at)?.imported.iter().find(|it| it.last() == Some(part)) {
+            _ => match modules
+                .get(&at)?
+                .imported
+                .iter()
+                .find(|it| it.last() == Some(part))
+            {
                 Some(import) if depth < RE_EXPORTS_MAX => {
                     return resolve(
                         modules,
@@ -190,9 +233,11 @@ mod tests {
             judge(&files.map(|(name, text)| Source::new(&format!("crates/x/src/{name}.rs"), text)))
                 .len()
         };
-        for closing in
-            ["use crate::A;", r#"f("//", crate::A::<u8>::new())"#, "pub(crate) a: crate::A,"]
-        {
+        for closing in [
+            "use crate::A;",
+            r#"f("//", crate::A::<u8>::new())"#,
+            "pub(crate) a: crate::A,",
+        ] {
             assert_eq!(circles(closing), 1, "{closing}");
         }
         for harmless in [

@@ -15,7 +15,12 @@ pub struct Complaint {
 impl Complaint {
     pub fn new(path: &str, line: usize, found: impl Into<String>, instead: &str) -> Self {
         let (path, instead) = (path.to_owned(), instead.to_owned());
-        Self { path, line, found: found.into(), instead }
+        Self {
+            path,
+            line,
+            found: found.into(),
+            instead,
+        }
     }
 }
 

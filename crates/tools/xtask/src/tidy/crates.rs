@@ -12,7 +12,9 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
             is_missing
                 .then(|| Complaint::new(&file.path, 1, "it lacks what stands below", line.trim()))
         };
-        let Some((folder, name)) = crate_of(&file.path) else { continue };
+        let Some((folder, name)) = crate_of(&file.path) else {
+            continue;
+        };
         if name == "Cargo.toml" {
             complaints.extend(untested_examples(file, folder, files));
             complaints.extend(needs("[lints]\nworkspace = true\n"));
@@ -29,7 +31,9 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
 }
 
 fn files_of<'a>(folder: &str, files: &'a [Source]) -> impl Iterator<Item = &'a Source> {
-    files.iter().filter(move |file| crate_of(&file.path).is_some_and(|(own, _)| own == folder))
+    files
+        .iter()
+        .filter(move |file| crate_of(&file.path).is_some_and(|(own, _)| own == folder))
 }
 
 /// Starting rustdoc takes seconds, so crates without examples turn their tests off.
@@ -38,7 +42,12 @@ fn untested_examples(manifest: &Source, folder: &str, files: &[Source]) -> Optio
         |file: &Source| file.text.contains("/// ```") || file.text.contains("//! ```");
     let is_off = manifest.text.contains("doctest = false");
     (is_off && files_of(folder, files).any(has_example)).then(|| {
-        Complaint::new(&manifest.path, 1, "no test runs its examples", "remove `doctest = false`")
+        Complaint::new(
+            &manifest.path,
+            1,
+            "no test runs its examples",
+            "remove `doctest = false`",
+        )
     })
 }
 
@@ -47,7 +56,13 @@ fn untested_examples(manifest: &Source, folder: &str, files: &[Source]) -> Optio
 /// `ordering` and `sorted` index only by positions that they compute themselves.
 fn reads_foreign_bytes(folder: &str) -> bool {
     Layer::of(folder).is_some_and(|layer| layer <= Layer::Agent)
-        && !["core/ordering", "core/sorted", "core/storage", "agent/subprocess"].contains(&folder)
+        && ![
+            "core/ordering",
+            "core/sorted",
+            "core/storage",
+            "agent/subprocess",
+        ]
+        .contains(&folder)
 }
 
 const FORBID_UNSAFE: &str = "#![forbid(unsafe_code)]";

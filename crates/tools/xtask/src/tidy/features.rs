@@ -11,7 +11,10 @@ pub fn check() -> Result<()> {
     check_client()?;
     let (built, tested) = (tree(&["--edges=normal,build"])?, tree(&[])?);
     let tested: BTreeSet<&str> = tested.lines().collect();
-    let rebuilt: BTreeSet<&str> = built.lines().filter(|line| !tested.contains(line)).collect();
+    let rebuilt: BTreeSet<&str> = built
+        .lines()
+        .filter(|line| !tested.contains(line))
+        .collect();
     ensure!(
         rebuilt.is_empty(),
         "tests turn on more features of {rebuilt:?}, so `cargo test` repeats the build of \
@@ -23,7 +26,8 @@ pub fn check() -> Result<()> {
 /// A line for each library, with its features.
 fn tree(arguments: &[&str]) -> Result<String> {
     let mut tree = workspace::cargo();
-    tree.args(["tree", "--quiet", "--prefix", "none", "--format", "{p} {f}"]).args(arguments);
+    tree.args(["tree", "--quiet", "--prefix", "none", "--format", "{p} {f}"])
+        .args(arguments);
     tree.env_remove("CARGO_RESOLVER_FEATURE_UNIFICATION");
     Ok(workspace::output(&mut tree)?.replace(" (*)", ""))
 }
@@ -31,9 +35,16 @@ fn tree(arguments: &[&str]) -> Result<String> {
 /// Checks the libraries of the client alone, as a program outside this workspace gets them.
 fn check_client() -> Result<()> {
     let tree = tree(&["--package=tribune-client", "--edges=normal"])?;
-    ensure!(tree.contains("rustls v"), "cargo tree shows no library: {tree}");
+    ensure!(
+        tree.contains("rustls v"),
+        "cargo tree shows no library: {tree}"
+    );
     let found = intrusions(&tree);
-    ensure!(found.is_empty(), "the client changes the programs that use it: {}", found.join(", "));
+    ensure!(
+        found.is_empty(),
+        "the client changes the programs that use it: {}",
+        found.join(", ")
+    );
     Ok(())
 }
 
@@ -42,7 +53,10 @@ fn intrusions(tree: &str) -> Vec<String> {
     let mut found = Vec::new();
     for line in tree.lines() {
         let mut words = line.split(' ');
-        let (name, features) = (words.next().unwrap_or_default(), words.nth(1).unwrap_or_default());
+        let (name, features) = (
+            words.next().unwrap_or_default(),
+            words.nth(1).unwrap_or_default(),
+        );
         for (library, feature) in INTRUSIVE {
             if name == *library && features.split(',').any(|enabled| enabled == *feature) {
                 found.push(format!("feature {feature} of {library}"));

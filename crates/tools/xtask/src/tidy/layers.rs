@@ -51,15 +51,25 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
         let (path, folder) = (manifest.path, manifest.folder);
         if Layer::of(folder).is_none() {
             let instead = "move it into the folder of a layer; ARCHITECTURE.md lists them";
-            complaints.push(Complaint::new(path, 1, format!("`{folder}` has no layer"), instead));
+            complaints.push(Complaint::new(
+                path,
+                1,
+                format!("`{folder}` has no layer"),
+                instead,
+            ));
         }
-        let refused = manifest.imports.iter().filter(|name| !manifest.may_import(name, &manifests));
+        let refused = manifest
+            .imports
+            .iter()
+            .filter(|name| !manifest.may_import(name, &manifests));
         for name in refused {
             let found = format!("`{folder}` may not import `{name}`");
             complaints.push(Complaint::new(path, 1, found, MOVE_IT));
         }
         let reached = Manifest::reach(&manifest.imports, &manifests);
-        let banned = NEVER.iter().filter(|(from, to)| *from == folder && reached.contains(to));
+        let banned = NEVER
+            .iter()
+            .filter(|(from, to)| *from == folder && reached.contains(to));
         for (_, to) in banned {
             let found = format!("`{folder}` depends on `{to}`, perhaps through other crates");
             complaints.push(Complaint::new(path, 1, found, MOVE_IT));
@@ -80,14 +90,24 @@ pub struct Manifest<'a> {
 impl<'a> Manifest<'a> {
     /// The manifests of all crates, by the crate's name.
     pub fn all(files: &'a [Source]) -> BTreeMap<&'a str, Manifest<'a>> {
-        files.iter().filter_map(Manifest::parse).map(|manifest| (manifest.name, manifest)).collect()
+        files
+            .iter()
+            .filter_map(Manifest::parse)
+            .map(|manifest| (manifest.name, manifest))
+            .collect()
     }
 
     fn parse(file: &'a Source) -> Option<Manifest<'a>> {
         let (folder, _) = crate_of(&file.path).filter(|(_, name)| *name == "Cargo.toml")?;
-        let name = file.text.lines().find_map(|line| line.strip_prefix("name = "))?;
+        let name = file
+            .text
+            .lines()
+            .find_map(|line| line.strip_prefix("name = "))?;
         let names_below = |heading: &str| {
-            let section = file.text.split("\n[").find_map(|part| part.strip_prefix(heading));
+            let section = file
+                .text
+                .split("\n[")
+                .find_map(|part| part.strip_prefix(heading));
             section
                 .unwrap_or_default()
                 .lines()
@@ -107,7 +127,9 @@ impl<'a> Manifest<'a> {
     fn may_import(&self, name: &str, all: &BTreeMap<&str, Manifest<'_>>) -> bool {
         let is_pure = is_core(self.path);
         let Some(other) = all.get(name) else {
-            let mut allowed = CORE_LIBRARIES.iter().filter(|(folder, _)| *folder == self.folder);
+            let mut allowed = CORE_LIBRARIES
+                .iter()
+                .filter(|(folder, _)| *folder == self.folder);
             return !is_pure || allowed.any(|(_, libraries)| libraries.contains(&name));
         };
         let needs_pure = is_pure || self.folder == "tools/sim";
@@ -224,10 +246,33 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
             "regex-syntax",
         ],
     ),
-    ("mesh/model", &["serde", "serde_json", "percent-encoding", "sha2", "thiserror"]),
-    ("net/balancer-core", &["ipnet", "serde", "serde_json", "thiserror"]),
+    (
+        "mesh/model",
+        &[
+            "serde",
+            "serde_json",
+            "percent-encoding",
+            "sha2",
+            "thiserror",
+        ],
+    ),
+    (
+        "net/balancer-core",
+        &["ipnet", "serde", "serde_json", "thiserror"],
+    ),
     ("mesh/rules", &["serde", "sha2", "thiserror"]),
-    ("net/routes", &["imbl", "ipnet", "regex", "serde", "serde_json", "smallvec", "thiserror"]),
+    (
+        "net/routes",
+        &[
+            "imbl",
+            "ipnet",
+            "regex",
+            "serde",
+            "serde_json",
+            "smallvec",
+            "thiserror",
+        ],
+    ),
     ("mesh/ca-core", &["serde", "thiserror"]),
     ("mesh/control-core", &["serde", "thiserror"]),
     ("core/diagnosis", &["serde", "serde_json"]),
@@ -236,8 +281,29 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ("core/positional-derive", &["proc-macro2", "quote", "syn"]),
     ("core/send-sync", &["proc-macro2", "quote", "syn"]),
     ("core/sorted", &["serde"]),
-    ("mesh/xds", &["bytes", "prost", "regex-syntax", "serde", "serde_json", "sha2", "thiserror"]),
-    ("core/storage", &["rand_chacha", "crc32c", "thiserror", "bytes", "serde", "postcard"]),
+    (
+        "mesh/xds",
+        &[
+            "bytes",
+            "prost",
+            "regex-syntax",
+            "serde",
+            "serde_json",
+            "sha2",
+            "thiserror",
+        ],
+    ),
+    (
+        "core/storage",
+        &[
+            "rand_chacha",
+            "crc32c",
+            "thiserror",
+            "bytes",
+            "serde",
+            "postcard",
+        ],
+    ),
     (
         "core/replica",
         &[
@@ -255,7 +321,25 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ),
     (
         "core/agent-core",
-        &["serde", "serde_json", "thiserror", "uuid", "rand_chacha", "postcard", "bytes"],
+        &[
+            "serde",
+            "serde_json",
+            "thiserror",
+            "uuid",
+            "rand_chacha",
+            "postcard",
+            "bytes",
+        ],
     ),
-    ("core/gossip", &["crc32fast", "ipnet", "rand_chacha", "ring", "thiserror", "weezl"]),
+    (
+        "core/gossip",
+        &[
+            "crc32fast",
+            "ipnet",
+            "rand_chacha",
+            "ring",
+            "thiserror",
+            "weezl",
+        ],
+    ),
 ];

@@ -22,7 +22,11 @@ pub fn run() -> Result<()> {
     for complaint in &complaints {
         println!("{complaint}");
     }
-    ensure!(complaints.is_empty(), "tidy: {} complaints", complaints.len());
+    ensure!(
+        complaints.is_empty(),
+        "tidy: {} complaints",
+        complaints.len()
+    );
     println!("tidy: {} files, no complaint", files.len());
     frozen::check_unchanged()?;
     features::check()
@@ -45,7 +49,11 @@ fn files() -> Result<Vec<Source>> {
     for path in &workspace::files()? {
         let full = root.join(path);
         let is_read = path.ends_with(".rs") || path.ends_with("Cargo.toml");
-        let text = if is_read { std::fs::read_to_string(&full) } else { Ok(String::new()) };
+        let text = if is_read {
+            std::fs::read_to_string(&full)
+        } else {
+            Ok(String::new())
+        };
         files.push(Source::new(path, &text.with_context(|| path.to_owned())?));
     }
     Ok(files)
@@ -58,7 +66,10 @@ mod tests {
     /// Several files in one text: a line `=== PATH`, then the content of the file.
     fn parse(text: &str) -> Vec<Source> {
         let files = text.split("=== ").skip(1);
-        files.filter_map(|file| file.split_once('\n')).map(|(p, t)| Source::new(p, t)).collect()
+        files
+            .filter_map(|file| file.split_once('\n'))
+            .map(|(p, t)| Source::new(p, t))
+            .collect()
     }
 
     #[test]
@@ -68,8 +79,10 @@ mod tests {
             "=== crates/tools/docs/Cargo.toml\ndoctest = false\n[lints]\nworkspace = true\n",
         );
         text.push_str("=== crates/tools/docs/src/lib.rs\n//! ```\n");
-        let complaints: String =
-            judge(&parse(&text)).iter().map(|complaint| format!("{complaint}\n")).collect();
+        let complaints: String = judge(&parse(&text))
+            .iter()
+            .map(|complaint| format!("{complaint}\n"))
+            .collect();
         insta::assert_snapshot!(complaints);
     }
 }

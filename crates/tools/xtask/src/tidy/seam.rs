@@ -21,7 +21,9 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
 
 fn system_specific_lines(file: &Source) -> Vec<Complaint> {
     let is_exempt = |line: &str| {
-        EXEMPT.iter().any(|(path, text)| file.path.starts_with(path) && line.contains(text))
+        EXEMPT
+            .iter()
+            .any(|(path, text)| file.path.starts_with(path) && line.contains(text))
     };
     let instead = "put it into crates/os, with a portable form";
     SYSTEM_SPECIFIC
@@ -36,7 +38,10 @@ fn system_specific_lines(file: &Source) -> Vec<Complaint> {
 fn crates_that_skip_the_seam(files: &[Source]) -> Vec<Complaint> {
     let manifests = Manifest::all(files);
     let mut complaints = Vec::new();
-    for manifest in manifests.values().filter(|manifest| manifest.folder != "os") {
+    for manifest in manifests
+        .values()
+        .filter(|manifest| manifest.folder != "os")
+    {
         if Manifest::reach(&manifest.imports, &manifests).contains("os") {
             continue;
         }
@@ -81,7 +86,9 @@ impl Pattern {
 }
 
 static SYSTEM_SPECIFIC: LazyLock<Pattern> = LazyLock::new(|| Pattern {
-    clues: &["/proc", "/sys", "libc", "nix", "rustix", "os::", "target_", "windows)"],
+    clues: &[
+        "/proc", "/sys", "libc", "nix", "rustix", "os::", "target_", "windows)",
+    ],
     text: expression(
         r"(?x)
           (?:^|[^\w./}]) /(?:proc|sys)\b
@@ -103,10 +110,16 @@ const EXEMPT: &[(&str, &str)] = &[
     // The rule names what it forbids.
     ("crates/tools/xtask/src/tidy/seam.rs", ""),
     // An option for cargo that selects every target.
-    ("crates/tools/xtask/src/tiers.rs", "target.'cfg(unix)'.runner"),
+    (
+        "crates/tools/xtask/src/tiers.rs",
+        "target.'cfg(unix)'.runner",
+    ),
     // The script runs in a container, which is Linux on a Mac too.
     ("crates/agent/checks/src/docker.rs", "process in /proc/"),
     ("crates/agent/checks/src/docker.rs", "${process#/proc/}"),
     // The test shows that `lock` works without this directory.
-    ("crates/tribune/tests/cluster/locks/semaphore.rs", "mount -t tmpfs none /proc"),
+    (
+        "crates/tribune/tests/cluster/locks/semaphore.rs",
+        "mount -t tmpfs none /proc",
+    ),
 ];

@@ -25,8 +25,16 @@ impl Source {
             pair[0] == "#[cfg(test)]" && pair[1].contains("mod ") && pair[1].ends_with('{')
         };
         let tests = lines.windows(2).position(begins_tests);
-        let own_lines = if is_test { 0 } else { tests.unwrap_or(lines.len()) };
-        Self { path: path.to_owned(), text: text.to_owned(), own_lines }
+        let own_lines = if is_test {
+            0
+        } else {
+            tests.unwrap_or(lines.len())
+        };
+        Self {
+            path: path.to_owned(),
+            text: text.to_owned(),
+            own_lines,
+        }
     }
 
     pub fn is_rust(&self) -> bool {
@@ -45,7 +53,10 @@ impl Source {
 
 pub fn judge(files: &[Source]) -> Vec<Complaint> {
     let mut complaints = Vec::new();
-    for source in files.iter().filter(|it| it.is_rust() && !it.path.ends_with("/generated.rs")) {
+    for source in files
+        .iter()
+        .filter(|it| it.is_rust() && !it.path.ends_with("/generated.rs"))
+    {
         complaints.extend(header(source));
         complaints.extend(lines(source));
     }
@@ -54,7 +65,11 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
 }
 
 fn header(source: &Source) -> Option<Complaint> {
-    let header_lines = source.text.lines().take_while(|line| line.starts_with("//!")).count();
+    let header_lines = source
+        .text
+        .lines()
+        .take_while(|line| line.starts_with("//!"))
+        .count();
     if (1..=HEADER_LINES_MAX).contains(&header_lines) {
         return None;
     }
@@ -85,7 +100,12 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
     let banned = |clues: &'static [&'static str], text: &str, holds, instead| {
         // Code ends where a comment or a string begins.
         let text = text.replace("CODE", r#"^[^/"]*"#);
-        Banned { clues, text: Regex::new(&text).expect("an expression"), holds, instead }
+        Banned {
+            clues,
+            text: Regex::new(&text).expect("an expression"),
+            holds,
+            instead,
+        }
     };
     vec![
         banned(
@@ -124,7 +144,9 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
             r"CODE\bimbl::",
             |source, _| {
                 !source.path.starts_with("crates/core/state/src/table")
-                    && !source.path.starts_with("crates/net/routes/src/table/maps.rs")
+                    && !source
+                        .path
+                        .starts_with("crates/net/routes/src/table/maps.rs")
             },
             "use `Table` of crates/core/state/src/table/mod.rs",
         ),
@@ -139,8 +161,10 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
 
 fn lines(source: &Source) -> Vec<Complaint> {
     let mut complaints = Vec::new();
-    let possible: Vec<_> =
-        BANNED.iter().filter(|banned| banned.has_clue_in(&source.text)).collect();
+    let possible: Vec<_> = BANNED
+        .iter()
+        .filter(|banned| banned.has_clue_in(&source.text))
+        .collect();
     for (number, line) in source.text.lines().enumerate() {
         let width = line.chars().count();
         if width > LINE_CHARS_MAX {
@@ -148,7 +172,10 @@ fn lines(source: &Source) -> Vec<Complaint> {
             complaints.push(source.complain(number + 1, found, "break the line"));
         }
         let is_test = number >= source.own_lines;
-        for banned in possible.iter().filter(|banned| (banned.holds)(source, is_test)) {
+        for banned in possible
+            .iter()
+            .filter(|banned| (banned.holds)(source, is_test))
+        {
             if banned.has_clue_in(line) && banned.text.is_match(line.trim_start()) {
                 complaints.push(source.complain(number + 1, line.trim(), banned.instead));
             }
@@ -160,7 +187,9 @@ fn lines(source: &Source) -> Vec<Complaint> {
 /// An inherent impl belongs to the file of its type, so that methods are easy to find.
 fn split_impls(files: &[Source]) -> Vec<Complaint> {
     let crate_of = |source: &Source| {
-        layers::crate_of(&source.path).map_or("", |(folder, _)| folder).to_owned()
+        layers::crate_of(&source.path)
+            .map_or("", |(folder, _)| folder)
+            .to_owned()
     };
     let mut homes: BTreeMap<(String, String), BTreeSet<&str>> = BTreeMap::new();
     for source in files {
@@ -172,8 +201,12 @@ fn split_impls(files: &[Source]) -> Vec<Complaint> {
     let mut complaints = Vec::new();
     for source in files {
         for (number, line) in source.own() {
-            let Some(name) = inherent_impl(line) else { continue };
-            let Some(home) = homes.get(&(crate_of(source), name.to_owned())) else { continue };
+            let Some(name) = inherent_impl(line) else {
+                continue;
+            };
+            let Some(home) = homes.get(&(crate_of(source), name.to_owned())) else {
+                continue;
+            };
             if !home.contains(source.path.as_str()) {
                 let home = home.iter().copied().collect::<Vec<_>>().join(", ");
                 let found = format!("`impl {name}`, but the type stands in {home}");
@@ -189,12 +222,18 @@ fn split_impls(files: &[Source]) -> Vec<Complaint> {
 fn declaration(line: &str) -> Option<Captures<'_>> {
     let has_clue =
         line.starts_with(['p', 's', 'e']) && (line.contains("struct ") || line.contains("enum "));
-    if has_clue { STRUCT.captures(line) } else { None }
+    if has_clue {
+        STRUCT.captures(line)
+    } else {
+        None
+    }
 }
 
 /// The type of `impl<T> Type<T> {`; none for the impl of a trait.
 fn inherent_impl(line: &str) -> Option<&str> {
-    let rest = line.strip_prefix("impl").filter(|_| !line.contains(" for "))?;
+    let rest = line
+        .strip_prefix("impl")
+        .filter(|_| !line.contains(" for "))?;
     let mut depth = 0;
     let is_generic = |c: char| {
         depth += i32::from(c == '<') - i32::from(c == '>');

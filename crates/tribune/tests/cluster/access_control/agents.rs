@@ -17,9 +17,15 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
             .config(config)
     };
     let (server, command) = (servers[0].start().unwrap(), client("usual", ""));
-    let strict = client("strict", r#"acl { down_policy = "deny" }"#).start().unwrap();
-    let lax = client("lax", r#"acl { down_policy = "allow" }"#).start().unwrap();
-    let quick = client("quick", r#"acl { down_policy = "async-cache" }"#).start().unwrap();
+    let strict = client("strict", r#"acl { down_policy = "deny" }"#)
+        .start()
+        .unwrap();
+    let lax = client("lax", r#"acl { down_policy = "allow" }"#)
+        .start()
+        .unwrap();
+    let quick = client("quick", r#"acl { down_policy = "async-cache" }"#)
+        .start()
+        .unwrap();
     let off = client("off", "acl { enabled = false }").start().unwrap();
     let usual = command.start().unwrap();
     let (root, issuer) = (User::of(&usual, ROOT), Issuer::new());
@@ -28,7 +34,10 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
 
     // The token of the service suffices, without one for the agent.
     let register = || {
-        web.write("/v1/agent/service/register", &json!({ "Name": "web", "Port": 80 }));
+        web.write(
+            "/v1/agent/service/register",
+            &json!({ "Name": "web", "Port": 80 }),
+        );
         root.await_text("/v1/catalog/services", "web", true);
     };
     register();
@@ -38,32 +47,48 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
     // So does the token that removes it, if the first one has ended.
     let first = root.grant(r#"service "web" { policy = "write" }"#);
     let check = json!({ "TTL": "1h" });
-    first.write("/v1/agent/service/register", &json!({ "Name": "web", "Check": check }));
+    first.write(
+        "/v1/agent/service/register",
+        &json!({ "Name": "web", "Check": check }),
+    );
     root.await_text("/v1/catalog/services", "web", true);
     root.narrow(&first);
     web.write("/v1/agent/service/deregister/web", &Value::Null);
     root.await_text("/v1/catalog/services", "web", false);
     register();
 
-    let addresses = || Ok(resolve(command.dns(), "web.service.consul").unwrap_or_default().len());
+    let addresses = || {
+        Ok(resolve(command.dns(), "web.service.consul")
+            .unwrap_or_default()
+            .len())
+    };
     assert_eq!(addresses().unwrap(), 0);
     let dns = root.token(&json!({ "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }] }));
     root.write("/v1/agent/token/dns", &json!({ "Token": dns.secret }));
     assert!((0..20).all(|_| addresses().unwrap() == 1));
     let (path, at_strict) = ("/v1/catalog/services?stale", User::of(&strict, &web.secret));
-    [&web, &dns, &at_strict].iter().for_each(|user| user.await_text(path, "web", true));
+    [&web, &dns, &at_strict]
+        .iter()
+        .for_each(|user| user.await_text(path, "web", true));
     root.narrow(&dns);
     wait_until_equal("DNS without the right", &0, addresses).unwrap();
     dns.await_text("/v1/agent/services", "web", false);
 
     let brief = root.with(text(&parsed(&issuer.login(&root, &json!({})))["SecretID"]));
-    let statuses = [("GET", "agent/services"), ("POST", "acl/logout"), ("GET", "agent/services")]
-        .map(|(method, path)| brief.send(method, &format!("/v1/{path}"), "").status);
+    let statuses = [
+        ("GET", "agent/services"),
+        ("POST", "acl/logout"),
+        ("GET", "agent/services"),
+    ]
+    .map(|(method, path)| brief.send(method, &format!("/v1/{path}"), "").status);
     assert_eq!(statuses, [200, 200, 403]);
 
     let fire = |agent, secret| User::of(agent, secret).put("/v1/event/fire/a", &json!(1));
     User::of(&off, ROOT).await_text(path, "web", true);
-    assert_eq!([fire(&off, ""), fire(&off, ROOT), fire(&quick, ROOT)], [403, 200, 200]);
+    assert_eq!(
+        [fire(&off, ""), fire(&off, ROOT), fire(&quick, ROOT)],
+        [403, 200, 200]
+    );
     drop(server);
     at_strict.await_text(path, "web", false);
     assert!(web.get(path).text().contains("web"));
@@ -71,7 +96,11 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
         assert_eq!(other.get(path).status, 500);
     }
     for (agent, secret) in [(&strict, RECOVERY), (&lax, "unknown"), (&quick, ROOT)] {
-        assert_eq!(User::of(agent, secret).get("/v1/agent/metrics").status, 200, "{secret}");
+        assert_eq!(
+            User::of(agent, secret).get("/v1/agent/metrics").status,
+            200,
+            "{secret}"
+        );
     }
 }
 
@@ -83,28 +112,57 @@ fn tokens_outlast_a_restart_and_a_lost_one_is_replaced() {
     let command = crate::server(dir.path()).config(config);
     let agent = command.start().unwrap();
     let nobody = User::of(&agent, "");
-    let root = nobody.with(text(&nobody.write("/v1/acl/bootstrap", &json!({}))["SecretID"]));
+    let root = nobody.with(text(
+        &nobody.write("/v1/acl/bootstrap", &json!({}))["SecretID"],
+    ));
     let reader = root.grant(r#"key "a" { policy = "read" }"#);
-    root.write("/v1/agent/token/default", &json!({ "Token": reader.secret }));
+    root.write(
+        "/v1/agent/token/default",
+        &json!({ "Token": reader.secret }),
+    );
     stop(agent);
     let _agent = command.start().unwrap();
-    assert_eq!(["/v1/kv/a", "/v1/kv/b"].map(|path| nobody.get(path).status), [404, 403]);
+    assert_eq!(
+        ["/v1/kv/a", "/v1/kv/b"].map(|path| nobody.get(path).status),
+        [404, 403]
+    );
     let reason = |user: &User| {
-        user.send("PUT", "/v1/kv/a", "").header("X-Tribune-ACL-Reason").map(str::to_owned)
+        user.send("PUT", "/v1/kv/a", "")
+            .header("X-Tribune-ACL-Reason")
+            .map(str::to_owned)
     };
-    assert!(reason(&reader).unwrap().ends_with(r#"has the rule key "a" { policy = "read" }"#));
+    assert!(
+        reason(&reader)
+            .unwrap()
+            .ends_with(r#"has the rule key "a" { policy = "read" }"#)
+    );
     assert_eq!(reason(&nobody), None);
-    for (verb, key, end) in [("set", "a", r#"{ policy = "read" }"#), ("check-index", "b", "")] {
+    for (verb, key, end) in [
+        ("set", "a", r#"{ policy = "read" }"#),
+        ("check-index", "b", ""),
+    ] {
         let ops = json!([{ "KV": { "Verb": verb, "Key": key } }]).to_string();
         let other = root.grant(r#"key "a" { policy = "read" }"#);
         let [of_other, of_nobody] = [&other, &nobody].map(|user| user.send("PUT", "/v1/txn", &ops));
-        assert!(of_other.header("X-Tribune-ACL-Reason").unwrap().ends_with(end));
-        assert_eq!((of_nobody.status, of_nobody.header("X-Tribune-ACL-Reason")), (409, None));
+        assert!(
+            of_other
+                .header("X-Tribune-ACL-Reason")
+                .unwrap()
+                .ends_with(end)
+        );
+        assert_eq!(
+            (of_nobody.status, of_nobody.header("X-Tribune-ACL-Reason")),
+            (409, None)
+        );
     }
 
     let refusal = nobody.send("PUT", "/v1/acl/bootstrap", "").text();
     let index: String = refusal.chars().filter(char::is_ascii_digit).collect();
-    for (content, status) in [("1", 403), (&format!("\u{feff}{index}\r\n"), 200), (&index, 403)] {
+    for (content, status) in [
+        ("1", 403),
+        (&format!("\u{feff}{index}\r\n"), 200),
+        (&index, 403),
+    ] {
         std::fs::write(dir.path().join("acl-bootstrap-reset"), content).unwrap();
         assert_eq!(nobody.put("/v1/acl/bootstrap", &json!({})), status);
     }
@@ -120,12 +178,21 @@ fn archives_have_the_tokens_in_both_formats() {
     root.token(&json!({ "ExpirationTTL": "1h", "TemplatedPolicies": [template] }));
     let snapshot = |at: &User, words: &[&str]| {
         let mut command = program(&[&["snapshot"], words, &["file"]].concat());
-        command.env("CONSUL_HTTP_ADDR", at.http.to_string()).env("CONSUL_HTTP_TOKEN", ROOT);
-        assert!(command.current_dir(&dir).output().unwrap().status.success(), "{words:?}");
+        command
+            .env("CONSUL_HTTP_ADDR", at.http.to_string())
+            .env("CONSUL_HTTP_TOKEN", ROOT);
+        assert!(
+            command.current_dir(&dir).output().unwrap().status.success(),
+            "{words:?}"
+        );
     };
     for (save, restore, is_whole) in [
         (&["save"][..], &["restore"][..], true),
-        (&["save", "-format=consul"], &["restore", "-only=acl"], false),
+        (
+            &["save", "-format=consul"],
+            &["restore", "-only=acl"],
+            false,
+        ),
     ] {
         let (_agent, other) = closed("");
         snapshot(&root, save);
@@ -144,9 +211,16 @@ fn archives_have_the_tokens_in_both_formats() {
     let open = AgentCommand::dev(program_path()).start().unwrap();
     snapshot(&User::of(&open, ""), &["restore"]);
     snapshot(&User::of(&open, ""), &["save"]);
-    let rows = program(&["snapshot", "inspect", "file"]).current_dir(&dir).output().unwrap().stdout;
+    let rows = program(&["snapshot", "inspect", "file"])
+        .current_dir(&dir)
+        .output()
+        .unwrap()
+        .stdout;
     let rows = String::from_utf8_lossy(&rows);
-    assert!(rows.contains("KVS") && !rows.contains("ACL") && !rows.contains("ConnectCA"), "{rows}");
+    assert!(
+        rows.contains("KVS") && !rows.contains("ACL") && !rows.contains("ConnectCA"),
+        "{rows}"
+    );
 }
 
 #[test]
@@ -158,17 +232,26 @@ fn a_service_whose_token_is_gone_is_named() {
     let of_node = json!({ "Node": "node1", "SkipNodeUpdate": true, "Check": check });
     assert_eq!(web.put("/v1/catalog/register", &of_node), 403);
     let places = ["/v1/agent/why/service/web", "/v1/acl/usage"];
-    places.iter().for_each(|path| root.await_text(path, "service web", false));
+    places
+        .iter()
+        .for_each(|path| root.await_text(path, "service web", false));
     root.narrow(&web);
-    places.iter().for_each(|path| root.await_text(path, "service web", true));
+    places
+        .iter()
+        .for_each(|path| root.await_text(path, "service web", true));
 }
 
 #[test]
 fn dns_and_load_balancers_follow_their_token_at_once() {
-    let (instance, address) = (closed("").0, SocketAddr::from(([127, 0, 0, 1], free_port())));
+    let (instance, address) = (
+        closed("").0,
+        SocketAddr::from(([127, 0, 0, 1], free_port())),
+    );
     let command = AgentCommand::dev(program_path())
         .config(CLOSED)
-        .config(&format!(r#"load_balancer {{ service = "web", listen = "{address}" }}"#));
+        .config(&format!(
+            r#"load_balancer {{ service = "web", listen = "{address}" }}"#
+        ));
     let agent = command.start().unwrap();
     let root = User::of(&agent, ROOT);
     let web = json!({ "Name": "web", "Port": instance.http.port() });
@@ -196,7 +279,11 @@ fn dns_and_load_balancers_follow_their_token_at_once() {
     let delete =
         |dns: &User| drop(root.send("DELETE", &format!("/v1/acl/token/{}", dns.secret), ""));
     finds(false, &|| ());
-    for end in [&(|_: &User| use_token(&blind)) as &dyn Fn(&User), &narrow, &delete] {
+    for end in [
+        &(|_: &User| use_token(&blind)) as &dyn Fn(&User),
+        &narrow,
+        &delete,
+    ] {
         let dns = root.token(&json!({ "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }] }));
         (0..3).for_each(|_| finds(true, &|| use_token(&dns)));
         finds(false, &|| end(&dns));

@@ -11,8 +11,13 @@ const SECRET: &str = "aaaaaaaa-0000-4000-8000-000000000002";
 /// Returns the error message, which is empty on success.
 fn apply(user: &User, file: &Value) -> String {
     let mut command = crate::program(&["acl", "apply", &format!("-config={file}")]);
-    command.env("CONSUL_HTTP_ADDR", user.http.to_string()).env("CONSUL_HTTP_TOKEN", &user.secret);
-    let output = command.stderr(std::process::Stdio::piped()).output().expect("the program");
+    command
+        .env("CONSUL_HTTP_ADDR", user.http.to_string())
+        .env("CONSUL_HTTP_TOKEN", &user.secret);
+    let output = command
+        .stderr(std::process::Stdio::piped())
+        .output()
+        .expect("the program");
     assert_eq!(output.status.success(), output.stderr.is_empty());
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -55,9 +60,14 @@ fn follower(refusals: usize, refusal: &'static str) -> SocketAddr {
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = BufReader::new(stream.expect("a connection"));
-            let lines = stream.by_ref().lines().map(|line| line.expect("a line").to_lowercase());
+            let lines = stream
+                .by_ref()
+                .lines()
+                .map(|line| line.expect("a line").to_lowercase());
             let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-            let length = head.iter().find_map(|line| line.strip_prefix("content-length: "));
+            let length = head
+                .iter()
+                .find_map(|line| line.strip_prefix("content-length: "));
             let length = length.unwrap_or("0").parse().expect("a length");
             stream.read_exact(&mut vec![0; length]).expect("the body");
             let (status, body) = match head[0].starts_with("get") {
@@ -65,8 +75,11 @@ fn follower(refusals: usize, refusal: &'static str) -> SocketAddr {
                 false => writes.next().unwrap_or(("200 OK", "{}")),
             };
             let headers = format!("Connection: close\r\nContent-Length: {}", body.len());
-            write!(stream.get_mut(), "HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}")
-                .expect("a response");
+            write!(
+                stream.get_mut(),
+                "HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}"
+            )
+            .expect("a response");
         }
     });
     address
@@ -83,7 +96,10 @@ fn only_a_leader_without_access_control_is_waited_for() {
         let config = r#"-config={"Policies": [{"Name": "p"}]}"#;
         let mut command = crate::program(&["acl", "apply", config, &format!("-wait={wait}")]);
         command.env("CONSUL_HTTP_ADDR", follower(refusals, refusal).to_string());
-        let output = command.stderr(std::process::Stdio::piped()).output().unwrap();
+        let output = command
+            .stderr(std::process::Stdio::piped())
+            .output()
+            .unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.success(), succeeds, "{wait}: {errors}");
         assert!(errors.contains(refusal), "{errors}");

@@ -30,8 +30,13 @@ fn no_route_gives_data_without_a_token() {
         );
     }
     // Nor does a filter tell what a hidden row has.
-    let asked = root.grant("").get("/v1/catalog/service/web?filter=ServicePort==7");
-    assert_eq!(asked.header("X-Consul-Results-Filtered-By-ACLs"), Some("true"));
+    let asked = root
+        .grant("")
+        .get("/v1/catalog/service/web?filter=ServicePort==7");
+    assert_eq!(
+        asked.header("X-Consul-Results-Filtered-By-ACLs"),
+        Some("true")
+    );
 }
 
 #[test]
@@ -50,13 +55,22 @@ fn a_proxy_needs_the_right_for_its_destination_in_every_way() {
             |field: &str| json!({ field: "a2", "Kind": "connect-proxy", "Port": 1, "Proxy": to });
         let sidecar = json!({ "Name": "a", "Connect": { "SidecarService": { "Proxy": to } } });
         let set = json!({ "Verb": "set", "Node": "node1", "Service": proxy("Service") });
-        assert_eq!(user.put("/v1/agent/service/register", &proxy("Name")), status);
-        assert_eq!(user.put("/v1/agent/service/register", &sidecar), status);
         assert_eq!(
-            user.put("/v1/catalog/register", &registration("Service", &proxy("Service"))),
+            user.put("/v1/agent/service/register", &proxy("Name")),
             status
         );
-        assert_eq!(user.put("/v1/txn", &json!([{ "Service": set }])) == 200, status == 200);
+        assert_eq!(user.put("/v1/agent/service/register", &sidecar), status);
+        assert_eq!(
+            user.put(
+                "/v1/catalog/register",
+                &registration("Service", &proxy("Service"))
+            ),
+            status
+        );
+        assert_eq!(
+            user.put("/v1/txn", &json!([{ "Service": set }])) == 200,
+            status == 200
+        );
     }
     root.await_text("/v1/catalog/services", "a-plain", true);
     assert!(!root.get("/v1/catalog/services").text().contains("a-file"));
@@ -69,8 +83,18 @@ fn a_recursive_delete_needs_every_key_below() {
         r#"key_prefix "a/" { policy = "write" } key "" { policy = "write" }
            key "a/b/kept" { policy = "read" }"#,
     );
-    for (prefix, status) in [("b", 403), ("", 403), ("a/", 403), ("a/b", 403), ("a/c", 200)] {
-        assert_eq!(user.send("DELETE", &format!("/v1/kv/{prefix}?recurse"), "").status, status);
+    for (prefix, status) in [
+        ("b", 403),
+        ("", 403),
+        ("a/", 403),
+        ("a/b", 403),
+        ("a/c", 200),
+    ] {
+        assert_eq!(
+            user.send("DELETE", &format!("/v1/kv/{prefix}?recurse"), "")
+                .status,
+            status
+        );
         let tree = json!([{ "KV": { "Verb": "delete-tree", "Key": prefix } }]);
         assert_eq!(user.put("/v1/txn", &tree) == 200, status == 200);
     }
@@ -80,20 +104,44 @@ fn a_recursive_delete_needs_every_key_below() {
 fn a_registration_leaves_the_rows_of_others_alone() {
     let (_agent, root) = closed("");
     seed(&root);
-    let (user, before) = (root.grant(WRITES_A), root.get("/v1/health/service/web").text());
+    let (user, before) = (
+        root.grant(WRITES_A),
+        root.get("/v1/health/service/web").text(),
+    );
     user.write("/v1/agent/service/register", &json!({ "Name": "a" }));
     let check = |id: &str| json!({ "Node": "node1", "CheckID": id, "ServiceID": "a" });
     let service = json!({ "ID": "web", "Service": "a" });
     for (path, body) in [
         ("catalog/register", registration("Check", &check("web"))),
-        ("catalog/register", registration("Check", &check("serfHealth"))),
+        (
+            "catalog/register",
+            registration("Check", &check("serfHealth")),
+        ),
         ("catalog/register", registration("Service", &service)),
-        ("catalog/deregister", json!({ "Node": "node1", "ServiceID": "web" })),
-        ("catalog/deregister", json!({ "Node": "node1", "CheckID": "web" })),
-        ("catalog/deregister", json!({ "Node": "node1", "ServiceID": "web", "PeerName": "a" })),
-        ("txn", json!([{ "Check": { "Verb": "delete", "Check": check("web") } }])),
-        ("txn", json!([{ "Service": { "Verb": "delete", "Node": "node1", "Service": service } }])),
-        ("agent/service/register", json!({ "ID": "web", "Name": "a" })),
+        (
+            "catalog/deregister",
+            json!({ "Node": "node1", "ServiceID": "web" }),
+        ),
+        (
+            "catalog/deregister",
+            json!({ "Node": "node1", "CheckID": "web" }),
+        ),
+        (
+            "catalog/deregister",
+            json!({ "Node": "node1", "ServiceID": "web", "PeerName": "a" }),
+        ),
+        (
+            "txn",
+            json!([{ "Check": { "Verb": "delete", "Check": check("web") } }]),
+        ),
+        (
+            "txn",
+            json!([{ "Service": { "Verb": "delete", "Node": "node1", "Service": service } }]),
+        ),
+        (
+            "agent/service/register",
+            json!({ "ID": "web", "Name": "a" }),
+        ),
         (
             "agent/service/register",
             json!({ "Name": "a", "Check": { "CheckID": "web", "TTL": "1h" } }),
@@ -102,14 +150,23 @@ fn a_registration_leaves_the_rows_of_others_alone() {
             "agent/service/register",
             json!({ "Name": "a", "Check": { "CheckID": "serfHealth", "TTL": "1h" } }),
         ),
-        ("agent/service/register", json!({ "ID": "consul", "Name": "a" })),
-        ("agent/check/register", json!({ "Name": "web", "TTL": "1h", "ServiceID": "a" })),
+        (
+            "agent/service/register",
+            json!({ "ID": "consul", "Name": "a" }),
+        ),
+        (
+            "agent/check/register",
+            json!({ "Name": "web", "TTL": "1h", "ServiceID": "a" }),
+        ),
         (
             "agent/check/register",
             json!({ "Name": "_node_maintenance", "TTL": "1h", "ServiceID": "a" }),
         ),
     ] {
-        assert!(matches!(user.put(&format!("/v1/{path}"), &body), 400..500), "{path} {body}");
+        assert!(
+            matches!(user.put(&format!("/v1/{path}"), &body), 400..500),
+            "{path} {body}"
+        );
     }
     assert_eq!(root.get("/v1/health/service/web").text(), before);
 }
@@ -117,10 +174,18 @@ fn a_registration_leaves_the_rows_of_others_alone() {
 #[test]
 fn only_a_secret_is_a_token() {
     let (_agent, root) = closed("");
-    let listed = root.grant(r#"acl = "read""#).get("/v1/acl/tokens").good().unwrap();
+    let listed = root
+        .grant(r#"acl = "read""#)
+        .get("/v1/acl/tokens")
+        .good()
+        .unwrap();
     assert!(listed.contains("hidden") && !listed.contains(ROOT));
     for secret in ["<hidden>", &root.accessor(), " ", "SECRET-OF-ROOT"] {
-        assert_eq!(root.put("/v1/acl/token", &json!({ "SecretID": secret })), 500, "{secret}");
+        assert_eq!(
+            root.put("/v1/acl/token", &json!({ "SecretID": secret })),
+            500,
+            "{secret}"
+        );
         assert_eq!(root.with(secret).get("/v1/kv/a").status, 403, "{secret}");
     }
     let leaked = root.grant("");
@@ -138,8 +203,14 @@ fn rights_end_at_their_datacenter() {
     let (_agent, root) = closed("");
     let identity = json!([{ "ServiceName": "a", "Datacenters": ["dc2"] }]);
     let user = root.token(&json!({ "Local": true, "ServiceIdentities": identity }));
-    assert_eq!(user.put("/v1/agent/service/register", &json!({ "Name": "a" })), 403);
-    assert_eq!(user.get("/v1/catalog/services?dc=dc2").text(), "No path to datacenter");
+    assert_eq!(
+        user.put("/v1/agent/service/register", &json!({ "Name": "a" })),
+        403
+    );
+    assert_eq!(
+        user.get("/v1/catalog/services?dc=dc2").text(),
+        "No path to datacenter"
+    );
 }
 
 #[test]
@@ -165,14 +236,23 @@ fn a_lost_right_ends_waiting_queries_and_streams() {
         root.write("/v1/agent/check/pass/web", &Value::Null);
         assert!(has_rows(&of_twin.join().unwrap().text()));
     });
-    assert_eq!(parsed(&user.get("/v1/health/service/web?cached")), json!([]));
+    assert_eq!(
+        parsed(&user.get("/v1/health/service/web?cached")),
+        json!([])
+    );
 }
 
 #[test]
 fn a_reader_gets_no_private_key() {
     let (_agent, root) = closed("");
     let user = root.grant(r#"operator = "read" acl = "read""#);
-    assert!(!user.get("/v1/connect/ca/roots").good().unwrap().contains("PRIVATE KEY"));
+    assert!(
+        !user
+            .get("/v1/connect/ca/roots")
+            .good()
+            .unwrap()
+            .contains("PRIVATE KEY")
+    );
     assert_eq!(user.get("/v1/connect/ca/configuration").status, 403);
     assert_eq!(user.get("/v1/snapshot").status, 403);
 }
@@ -186,8 +266,14 @@ fn every_spelling_of_a_path_gets_the_same_verdict() {
            service_prefix "" { policy = "read" } service "web" { policy = "deny" }
            node_prefix "" { policy = "read" }"#,
     );
-    for path in ["kv/web", "kv//web", "kv/a/%2e%2e/web", "kv/a%2f..%2fweb", "k%76/w%65b", "KV/web"]
-    {
+    for path in [
+        "kv/web",
+        "kv//web",
+        "kv/a/%2e%2e/web",
+        "kv/a%2f..%2fweb",
+        "k%76/w%65b",
+        "KV/web",
+    ] {
         for method in ["GET", "PUT", "DELETE"] {
             assert_ne!(
                 user.send(method, &format!("/v1/{path}"), "").status,
@@ -196,8 +282,16 @@ fn every_spelling_of_a_path_gets_the_same_verdict() {
             );
         }
     }
-    for route in ["health/service", "health/checks", "catalog/service", "agent/why/service"] {
-        assert!(!has_rows(&user.get(&format!("/v1/{route}/WEB")).text()), "{route}");
+    for route in [
+        "health/service",
+        "health/checks",
+        "catalog/service",
+        "agent/why/service",
+    ] {
+        assert!(
+            !has_rows(&user.get(&format!("/v1/{route}/WEB")).text()),
+            "{route}"
+        );
     }
 }
 
@@ -205,12 +299,28 @@ fn every_spelling_of_a_path_gets_the_same_verdict() {
 fn names_are_data() {
     let ((_agent, root), issuer) = (closed(""), Issuer::new());
     issuer.trust(&root);
-    for name in ["a\" {} key_prefix \"", "a or b", "a\nb", ".*", "${value.user}", ""] {
-        assert_eq!(issuer.login(&root, &json!({ "user": name })).status, 500, "{name}");
+    for name in [
+        "a\" {} key_prefix \"",
+        "a or b",
+        "a\nb",
+        ".*",
+        "${value.user}",
+        "",
+    ] {
+        assert_eq!(
+            issuer.login(&root, &json!({ "user": name })).status,
+            500,
+            "{name}"
+        );
         let identity = json!({ "ServiceIdentities": [{ "ServiceName": name }] });
         assert_eq!(root.put("/v1/acl/token", &identity), 500, "{name}");
     }
-    assert_eq!(root.grant(r#"key ".*" { policy = "read" }"#).get("/v1/kv/a").status, 403);
+    assert_eq!(
+        root.grant(r#"key ".*" { policy = "read" }"#)
+            .get("/v1/kv/a")
+            .status,
+        403
+    );
 }
 
 #[test]
@@ -222,8 +332,11 @@ fn a_long_body_is_refused_before_it_is_read() {
             if permission != Permission::Open && !(is_known && permission == Permission::Token) {
                 let (path, _) = example(method, pattern, &session);
                 let status = status_line(&user, &format!("{method} {path}"), 100_000);
-                let expected =
-                    if pattern == "/v1/event/fire/" && !is_known { "500" } else { "403" };
+                let expected = if pattern == "/v1/event/fire/" && !is_known {
+                    "500"
+                } else {
+                    "403"
+                };
                 assert!(status.contains(expected), "{pattern}: {status}");
             }
         }
@@ -265,12 +378,22 @@ fn a_file_for_tls_is_a_plain_file_and_in_no_error() {
     let config = format!("enable_agent_tls_for_checks = true\nca_file = {file:?}");
     let command = AgentCommand::dev(program_path()).config(&config);
     for (script, why) in [
-        ("echo '-----BEGIN PRIVATE KEY----- hunter2' > $0", "not in PEM form"),
+        (
+            "echo '-----BEGIN PRIVATE KEY----- hunter2' > $0",
+            "not in PEM form",
+        ),
         ("rm $0; mkfifo $0", "not a regular file"),
         ("rm $0; ln -s /dev/zero $0", "not a regular file"),
     ] {
         let mut shell = std::process::Command::new("sh");
-        assert!(shell.args(["-c", script]).arg(&file).status().unwrap().success());
+        assert!(
+            shell
+                .args(["-c", script])
+                .arg(&file)
+                .status()
+                .unwrap()
+                .success()
+        );
         let mut agent = command.spawn().unwrap();
         assert!(!agent.process.wait().unwrap().success());
         let log = agent.process.log();
@@ -285,7 +408,10 @@ fn a_file_for_tls_is_a_plain_file_and_in_no_error() {
 #[test]
 fn a_leaf_certificate_needs_the_right_each_time() {
     let (_agent, root) = closed("");
-    let (writer, reader) = (root.grant(WRITES_A), root.grant(r#"service "a" { policy = "read" }"#));
+    let (writer, reader) = (
+        root.grant(WRITES_A),
+        root.grant(r#"service "a" { policy = "read" }"#),
+    );
     let statuses =
         [&writer, &reader, &writer].map(|user| user.get("/v1/agent/connect/ca/leaf/a").status);
     assert_eq!(statuses, [200, 403, 200]);
@@ -301,14 +427,27 @@ fn no_secret_is_in_a_log_a_metric_or_an_error() {
     for (method, pattern, _) in entries() {
         let (path, body) = example(method, pattern, &session);
         if method == "GET"
-            && !["/v1/acl/token", "/v1/snapshot"].iter().any(|of| pattern.starts_with(of))
+            && !["/v1/acl/token", "/v1/snapshot"]
+                .iter()
+                .any(|of| pattern.starts_with(of))
         {
-            all += &answer(&root, method, &(path.clone() + "&a=1;token=secret-of-b", Value::Null));
+            all += &answer(
+                &root,
+                method,
+                &(path.clone() + "&a=1;token=secret-of-b", Value::Null),
+            );
         }
         let request = (path + "&token=secret-of-nobody", body);
         all += &answer(&root, method, &request);
     }
-    for path in ["self", "metrics", "services", "checks", "service/web", "why/service/web"] {
+    for path in [
+        "self",
+        "metrics",
+        "services",
+        "checks",
+        "service/web",
+        "why/service/web",
+    ] {
         all += &root.get(&format!("/v1/agent/{path}")).good().unwrap();
     }
     for name in ["cmdline", "heap?debug=1", "goroutine?debug=1"] {

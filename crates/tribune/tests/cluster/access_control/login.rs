@@ -32,7 +32,9 @@ impl Issuer {
 
     pub fn sign(&self, algorithm: &str, claims: &Value) -> String {
         let mut all = json!({ "user": "Web", "exp": 4_000_000_000_u64 });
-        all.as_object_mut().expect("fields").extend(claims.as_object().cloned().expect("fields"));
+        all.as_object_mut()
+            .expect("fields")
+            .extend(claims.as_object().cloned().expect("fields"));
         let message = [json!({ "alg": algorithm }), all]
             .map(|part| BASE64.encode(part.to_string()))
             .join(".");
@@ -69,12 +71,20 @@ impl Provider {
         let tls = rustls::ServerConfig::builder_with_provider(
             rustls::crypto::ring::default_provider().into(),
         );
-        let tls =
-            tls.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
-        let tls =
-            Arc::new(tls.with_single_cert(vec![made.cert.der().clone()], key).expect("it fits"));
+        let tls = tls
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_no_client_auth();
+        let tls = Arc::new(
+            tls.with_single_cert(vec![made.cert.der().clone()], key)
+                .expect("it fits"),
+        );
         let url = format!("https://{}", listener.local_addr().expect("an address"));
-        let provider = Arc::new(Provider { url, ca: made.cert.pem(), ..Provider::default() });
+        let provider = Arc::new(Provider {
+            url,
+            ca: made.cert.pem(),
+            ..Provider::default()
+        });
         let serving = provider.clone();
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
@@ -88,16 +98,27 @@ impl Provider {
     fn answer(&self, mut stream: BufReader<impl Read + Write>) -> anyhow::Result<()> {
         let mut request = String::new();
         while stream.read_line(&mut request)? > 2 {}
-        let length =
-            request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        stream.by_ref().take(length.unwrap_or(0)).read_to_string(&mut request)?;
-        let page =
-            self.pages.lock().expect("pages").get(request.split(' ').nth(1).unwrap_or("")).cloned();
+        let length = request
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        stream
+            .by_ref()
+            .take(length.unwrap_or(0))
+            .read_to_string(&mut request)?;
+        let page = self
+            .pages
+            .lock()
+            .expect("pages")
+            .get(request.split(' ').nth(1).unwrap_or(""))
+            .cloned();
         *self.requests.lock().expect("requests") += &request;
         // As strict as real providers and their firewalls are.
-        let is_refused =
-            ["\nauthorization: Basic", "GET /userinfo "].iter().any(|it| request.contains(it))
-                || !["user-agent:", "jwk-set+json"].iter().all(|it| request.contains(it));
+        let is_refused = ["\nauthorization: Basic", "GET /userinfo "]
+            .iter()
+            .any(|it| request.contains(it))
+            || !["user-agent:", "jwk-set+json"]
+                .iter()
+                .all(|it| request.contains(it));
         let (status, body) = page.map_or((503, String::new()), |body| (200, body));
         let status = if is_refused { 401 } else { status };
         write!(
@@ -109,15 +130,25 @@ impl Provider {
     }
 
     fn serve(&self, path: &str, page: &Value) {
-        self.pages.lock().expect("pages").insert(path.to_owned(), page.to_string());
+        self.pages
+            .lock()
+            .expect("pages")
+            .insert(path.to_owned(), page.to_string());
     }
 }
 
 /// Makes the method `m`, whose logins get the identity of a service.
 fn method(root: &User, kind: &str, mut config: Value) {
     config["ClaimMappings"] = json!({ "user": "user" });
-    root.write("/v1/acl/auth-method", &json!({ "Name": "m", "Type": kind, "Config": config }));
-    let name = if kind == "kubernetes" { "${serviceaccount.name}" } else { "${value.user}" };
+    root.write(
+        "/v1/acl/auth-method",
+        &json!({ "Name": "m", "Type": kind, "Config": config }),
+    );
+    let name = if kind == "kubernetes" {
+        "${serviceaccount.name}"
+    } else {
+        "${value.user}"
+    };
     root.write(
         "/v1/acl/binding-rule",
         &json!({ "AuthMethod": "m", "BindType": "service", "BindName": name }),
@@ -142,26 +173,51 @@ fn a_jwt_needs_its_signature_times_and_audience() {
     issuer.trust(&root);
     assert_eq!(service_of(&issuer.login(&root, &json!({}))), "web");
     let late = 4_000_000_000_u64;
-    for claims in
-        [json!({ "exp": 1 }), json!({ "exp": "1" }), json!({ "nbf": late }), json!({ "aud": "a" })]
-    {
+    for claims in [
+        json!({ "exp": 1 }),
+        json!({ "exp": "1" }),
+        json!({ "nbf": late }),
+        json!({ "aud": "a" }),
+    ] {
         assert!(
-            issuer.login(&root, &claims).text().contains("error validating claims"),
+            issuer
+                .login(&root, &claims)
+                .text()
+                .contains("error validating claims"),
             "{claims}"
         );
     }
     for algorithm in ["none", "HS256", "RS256"] {
-        assert_eq!(login(&root, &issuer.sign(algorithm, &json!({}))).status, 500, "{algorithm}");
+        assert_eq!(
+            login(&root, &issuer.sign(algorithm, &json!({}))).status,
+            500,
+            "{algorithm}"
+        );
     }
     let good = issuer.sign("ES256", &json!({}));
     assert!((0..good.len()).all(|length| login(&root, &good[..length]).status == 500));
     assert_eq!(Issuer::new().login(&root, &json!({})).status, 500);
-    assert!(issuer.login(&root, &json!({ "iat": late })).text().contains("(iat)"));
+    assert!(
+        issuer
+            .login(&root, &json!({ "iat": late }))
+            .text()
+            .contains("(iat)")
+    );
     let keys = [issuer.0.public_key_pem()];
-    method(&root, "jwt", json!({ "JWTValidationPubKeys": keys, "BoundAudiences": "a" }));
-    assert_eq!(["a", "b"].map(|it| issuer.login(&root, &json!({ "aud": it })).status), [200, 500]);
+    method(
+        &root,
+        "jwt",
+        json!({ "JWTValidationPubKeys": keys, "BoundAudiences": "a" }),
+    );
+    assert_eq!(
+        ["a", "b"].map(|it| issuer.login(&root, &json!({ "aud": it })).status),
+        [200, 500]
+    );
     let config = json!({ "JWKSURL": "http://127.0.0.1:80800/" });
-    assert_eq!(root.put("/v1/acl/auth-method/m", &json!({ "Config": config })), 500);
+    assert_eq!(
+        root.put("/v1/acl/auth-method/m", &json!({ "Config": config })),
+        500
+    );
 }
 
 #[test]
@@ -170,19 +226,32 @@ fn keys_are_renewed_and_a_failing_provider_says_so() {
     let url = format!("{}/keys", provider.url);
     let (old, new) = (Issuer::new(), Issuer::new());
     let await_text = |issuer: &Issuer, text: &str| {
-        wait_until_equal(text, &true, || Ok(issuer.login(&root, &json!({})).text().contains(text)))
-            .unwrap();
+        wait_until_equal(text, &true, || {
+            Ok(issuer.login(&root, &json!({})).text().contains(text))
+        })
+        .unwrap();
     };
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    method(&root, "jwt", json!({ "JWKSURL": format!("http://{}", silent.local_addr().unwrap()) }));
+    method(
+        &root,
+        "jwt",
+        json!({ "JWKSURL": format!("http://{}", silent.local_addr().unwrap()) }),
+    );
     await_text(&old, "no answer within 5s");
     method(&root, "jwt", json!({ "JWKSURL": url }));
     await_text(&old, "certificate");
-    method(&root, "jwt", json!({ "JWKSURL": url, "JWKSCACert": provider.ca }));
+    method(
+        &root,
+        "jwt",
+        json!({ "JWKSURL": url, "JWKSCACert": provider.ca }),
+    );
     await_text(&old, "it answers 503");
     provider.serve("/keys", &json!("a".repeat(2 << 20)));
     await_text(&old, "longer than");
-    provider.serve("/keys", &json!({ "keys": [{ "kty": "RSA", "n": "AQAB", "e": "AQAB" }] }));
+    provider.serve(
+        "/keys",
+        &json!({ "keys": [{ "kty": "RSA", "n": "AQAB", "e": "AQAB" }] }),
+    );
     await_text(&old, "no usable key");
     provider.serve("/keys", &old.keys());
     await_text(&old, "SecretID");
@@ -199,20 +268,37 @@ fn logins_and_webhooks_go_through_the_proxy_of_the_environment() {
     proxy.serve("http://idp.invalid/keys", &issuer.keys());
     let serving = proxy.clone();
     std::thread::spawn(move || {
-        listener.incoming().flatten().for_each(|it| drop(serving.answer(BufReader::new(it))))
+        listener
+            .incoming()
+            .flatten()
+            .for_each(|it| drop(serving.answer(BufReader::new(it))))
     });
     let watch = r#"watches = [{ type = "services" handler_type = "http"
         http_handler_config { path = "http://u:%40@hook.invalid/a?b" } }]"#;
-    let agent = AgentCommand::dev(program_path()).config(CLOSED).config(watch);
-    let agent = agent.env("HTTP_PROXY", &address).env("NO_PROXY", "other").start().unwrap();
+    let agent = AgentCommand::dev(program_path())
+        .config(CLOSED)
+        .config(watch);
+    let agent = agent
+        .env("HTTP_PROXY", &address)
+        .env("NO_PROXY", "other")
+        .start()
+        .unwrap();
     let root = User::of(&agent, ROOT);
-    method(&root, "jwt", json!({ "JWKSURL": "http://idp.invalid/keys" }));
+    method(
+        &root,
+        "jwt",
+        json!({ "JWKSURL": "http://idp.invalid/keys" }),
+    );
     assert_eq!(service_of(&issuer.login(&root, &json!({}))), "web");
-    for line in
-        ["POST http://hook.invalid/a?b ", "proxy-authorization: Basic YW5uOnB3", "Basic dTpA"]
-    {
-        wait_until_equal(line, &true, || Ok(proxy.requests.lock().unwrap().contains(line)))
-            .unwrap();
+    for line in [
+        "POST http://hook.invalid/a?b ",
+        "proxy-authorization: Basic YW5uOnB3",
+        "Basic dTpA",
+    ] {
+        wait_until_equal(line, &true, || {
+            Ok(proxy.requests.lock().unwrap().contains(line))
+        })
+        .unwrap();
     }
 }
 
@@ -221,12 +307,32 @@ fn logins_and_webhooks_go_through_the_proxy_of_the_environment() {
 fn a_real_kubernetes_vouches_for_its_service_accounts() {
     let dir = crate::temp_dir();
     let mut script = tribune_testkit::command("unshare");
-    script.args(["--net", "--pid", "--kill-child", "bash", "-c", include_str!("kubernetes.sh")]);
-    let ran = script.env("TRIBUNE", program_path()).current_dir(&dir).output().unwrap();
+    script.args([
+        "--net",
+        "--pid",
+        "--kill-child",
+        "bash",
+        "-c",
+        include_str!("kubernetes.sh"),
+    ]);
+    let ran = script
+        .env("TRIBUNE", program_path())
+        .current_dir(&dir)
+        .output()
+        .unwrap();
     let [found, errors] = [&ran.stdout, &ran.stderr].map(|it| String::from_utf8_lossy(it));
-    let expected = ["web", "billing", "does not accept the token", "not that of a service", "shop"];
+    let expected = [
+        "web",
+        "billing",
+        "does not accept the token",
+        "not that of a service",
+        "shop",
+    ];
     assert_eq!(found.lines().count(), expected.len(), "{found}{errors}");
-    found.lines().zip(expected).for_each(|(line, part)| crate::kv::assert_has(line, part));
+    found
+        .lines()
+        .zip(expected)
+        .for_each(|(line, part)| crate::kv::assert_has(line, part));
 }
 
 #[test]
@@ -240,7 +346,10 @@ fn kubernetes_names_the_service_account() {
     let bound = json!({
         "Host": api.url, "CACert": api.ca, "ServiceAccountJWT": "ours", "BoundIssuer": "a",
     });
-    assert_eq!(root.put("/v1/acl/auth-method/m", &json!({ "Config": bound })), 500);
+    assert_eq!(
+        root.put("/v1/acl/auth-method/m", &json!({ "Config": bound })),
+        500
+    );
     let review = |is_valid: bool| {
         let user = json!({ "username": "system:serviceaccount:shop:cart" });
         let review = json!({ "status": { "authenticated": is_valid, "user": user } });
@@ -249,9 +358,15 @@ fn kubernetes_names_the_service_account() {
     };
     let account = "/api/v1/namespaces/shop/serviceaccounts/cart";
     api.serve(account, &json!({}));
-    assert_eq!((review(false).status, service_of(&review(true))), (500, json!("cart")));
+    assert_eq!(
+        (review(false).status, service_of(&review(true))),
+        (500, json!("cart"))
+    );
     let annotations = json!({ "consul.hashicorp.com/service-name": "basket" });
-    api.serve(account, &json!({ "metadata": { "annotations": annotations } }));
+    api.serve(
+        account,
+        &json!({ "metadata": { "annotations": annotations } }),
+    );
     assert_eq!(service_of(&review(true)), "basket");
     let requests = api.requests.lock().unwrap();
     assert!(requests.contains("Bearer ours") && requests.contains(r#""token":"of-the-pod""#));
@@ -277,29 +392,61 @@ fn a_person_logs_in_by_browser() {
     std::fs::write(dir.path().join("token"), "an older one").unwrap();
     let mut command =
         crate::program(&["login", "-method=m", "-type=oidc", "-token-sink-file=token"]);
-    command
-        .args([format!("-http-addr={}", agent.http), format!("-oidc-callback-listen-addr={back}")]);
-    let mut running = command.current_dir(&dir).stderr(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(running.stderr.take().unwrap()).lines().map(Result::unwrap);
+    command.args([
+        format!("-http-addr={}", agent.http),
+        format!("-oidc-callback-listen-addr={back}"),
+    ]);
+    let mut running = command
+        .current_dir(&dir)
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(running.stderr.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
     let page = lines.find(|line| line.contains("/page?")).unwrap();
-    let sent: BTreeMap<_, _> = page.split('&').filter_map(|pair| pair.split_once('=')).collect();
-    let id_token =
-        issuer.sign("ES256", &json!({ "iss": url, "aud": "us", "nonce": sent["nonce"] }));
+    let sent: BTreeMap<_, _> = page
+        .split('&')
+        .filter_map(|pair| pair.split_once('='))
+        .collect();
+    let id_token = issuer.sign(
+        "ES256",
+        &json!({ "iss": url, "aud": "us", "nonce": sent["nonce"] }),
+    );
     provider.serve("/token", &json!({ "id_token": id_token }));
 
     // Whoever sees the address of the page, or the ID token, cannot finish the login.
     let stolen = json!({ "AuthMethod": "m", "State": sent["state"], "Code": "c" }).to_string();
-    assert_eq!(root.send("POST", "/v1/acl/oidc/callback", &stolen).status, 500);
+    assert_eq!(
+        root.send("POST", "/v1/acl/oidc/callback", &stolen).status,
+        500
+    );
     assert_eq!(login(&root, &id_token).status, 500);
 
-    request(back, "GET", &format!("/oidc/callback?code=c&state={}", sent["state"]), &[], None)
-        .unwrap();
-    assert!(running.wait().unwrap().success(), "{:?}", lines.collect::<Vec<_>>());
+    request(
+        back,
+        "GET",
+        &format!("/oidc/callback?code=c&state={}", sent["state"]),
+        &[],
+        None,
+    )
+    .unwrap();
+    assert!(
+        running.wait().unwrap().success(),
+        "{:?}",
+        lines.collect::<Vec<_>>()
+    );
     let person = root.with(&std::fs::read_to_string(dir.path().join("token")).unwrap());
     assert_eq!(service_of(&person.get("/v1/acl/token/self")), "web");
     let requests = provider.requests.lock().unwrap();
-    let verifier =
-        requests.rsplit_once("code_verifier=").unwrap().1.split('&').next().unwrap().as_bytes();
+    let verifier = requests
+        .rsplit_once("code_verifier=")
+        .unwrap()
+        .1
+        .split('&')
+        .next()
+        .unwrap()
+        .as_bytes();
     assert_eq!(
         BASE64.encode(ring::digest::digest(&ring::digest::SHA256, verifier)),
         sent["code_challenge"]
@@ -327,7 +474,8 @@ fn a_claim_that_the_provider_withholds_passes_no_rule_and_ends_no_login() {
     rule["Selector"] = "guests not in list.groups".into();
     root.write("/v1/acl/binding-rule", &rule);
     let post = |path: &str, body: Value| {
-        root.with("").send("POST", &format!("/v1/acl/oidc/{path}"), &body.to_string())
+        root.with("")
+            .send("POST", &format!("/v1/acl/oidc/{path}"), &body.to_string())
     };
     let guest = json!({ "sub": "7", "groups": ["guests"] });
     for (mut claims, userinfo, is_staff) in [
@@ -335,10 +483,22 @@ fn a_claim_that_the_provider_withholds_passes_no_rule_and_ends_no_login() {
         (json!({ "groups": [] }), None, true),
         (json!({}), Some(json!({ "sub": "7" })), true),
         (json!({ "groups": null }), Some(guest), false),
-        (json!({}), Some(json!({ "sub": 7, "groups": ["staff"] })), true),
-        (json!({}), Some(json!({ "sub": "8", "groups": ["staff"] })), false),
+        (
+            json!({}),
+            Some(json!({ "sub": 7, "groups": ["staff"] })),
+            true,
+        ),
+        (
+            json!({}),
+            Some(json!({ "sub": "8", "groups": ["staff"] })),
+            false,
+        ),
         (json!({}), Some(json!({ "ok": false })), false),
-        (json!({ "_claim_names": { "groups": "src1" } }), Some(json!({ "sub": "7" })), false),
+        (
+            json!({ "_claim_names": { "groups": "src1" } }),
+            Some(json!({ "sub": "7" })),
+            false,
+        ),
     ] {
         let case = format!("{claims} {userinfo:?}");
         let page = parsed(&post(
@@ -347,13 +507,21 @@ fn a_claim_that_the_provider_withholds_passes_no_rule_and_ends_no_login() {
         ));
         let fields = page["AuthURL"].as_str().expect("a page").split('&');
         let sent: BTreeMap<_, _> = fields.filter_map(|pair| pair.split_once('=')).collect();
-        for (name, value) in
-            [("iss", url.as_str()), ("aud", "us"), ("sub", "7"), ("nonce", sent["nonce"])]
-        {
+        for (name, value) in [
+            ("iss", url.as_str()),
+            ("aud", "us"),
+            ("sub", "7"),
+            ("nonce", sent["nonce"]),
+        ] {
             claims[name] = value.into();
         }
-        provider.serve("/token", &json!({ "id_token": issuer.sign("ES256", &claims) }));
-        userinfo.iter().for_each(|page| provider.serve("/person", page));
+        provider.serve(
+            "/token",
+            &json!({ "id_token": issuer.sign("ES256", &claims) }),
+        );
+        userinfo
+            .iter()
+            .for_each(|page| provider.serve("/person", page));
         let back =
             json!({ "AuthMethod": "m", "State": sent["state"], "Code": "c", "ClientNonce": "n" });
         let token = post("callback", back).good().expect(&case);
@@ -371,7 +539,10 @@ fn a_selector_with_an_unmapped_name_lets_nobody_in() {
     let mut config = json!({ "JWTValidationPubKeys": [issuer.0.public_key_pem()] });
     let mut map = |to: &str| {
         config["ClaimMappings"] = json!({ "user": to });
-        root.write("/v1/acl/auth-method", &json!({ "Name": "m", "Type": "jwt", "Config": config }));
+        root.write(
+            "/v1/acl/auth-method",
+            &json!({ "Name": "m", "Type": "jwt", "Config": config }),
+        );
     };
     let rule = |selector: &str| {
         let mut rule = json!({ "AuthMethod": "m", "BindType": "service", "BindName": "a" });
@@ -379,7 +550,11 @@ fn a_selector_with_an_unmapped_name_lets_nobody_in() {
         root.put("/v1/acl/binding-rule", &rule)
     };
     map("user");
-    let typos = ["value.usre != a", "not (a in list.user)", "serviceaccount.name != a"];
+    let typos = [
+        "value.usre != a",
+        "not (a in list.user)",
+        "serviceaccount.name != a",
+    ];
     assert_eq!(typos.map(rule), [200; 3]);
     assert_eq!(issuer.login(&root, &json!({})).status, 403);
     assert_eq!(rule("value.user != a"), 200);
@@ -395,7 +570,10 @@ fn each_operator_handles_absent_null_and_empty_claims() {
         "JWTValidationPubKeys": [issuer.0.public_key_pem()],
         "ClaimMappings": { "x": "x" }, "ListClaimMappings": { "xs": "x" },
     });
-    root.write("/v1/acl/auth-method", &json!({ "Name": "m", "Type": "jwt", "Config": config }));
+    root.write(
+        "/v1/acl/auth-method",
+        &json!({ "Name": "m", "Type": "jwt", "Config": config }),
+    );
     // Whether it matches an absent, a null, an empty and a full claim.
     let rules = [
         ("x in value", "--++"),
@@ -428,8 +606,13 @@ fn each_operator_handles_absent_null_and_empty_claims() {
     ];
     let tokens = claims.map(|claims| issuer.login(&root, &claims).text());
     for (number, (selector, expected)) in rules.into_iter().enumerate() {
-        let found =
-            tokens.iter().map(|it| if it.contains(&format!("rule{number}x")) { '+' } else { '-' });
+        let found = tokens.iter().map(|it| {
+            if it.contains(&format!("rule{number}x")) {
+                '+'
+            } else {
+                '-'
+            }
+        });
         assert_eq!(String::from_iter(found), expected, "{selector}");
     }
 }

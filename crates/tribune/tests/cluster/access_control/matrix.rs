@@ -14,10 +14,14 @@ const MARK: &str = "confidential";
 
 /// The method, the pattern and the permission of each entry.
 pub fn entries() -> impl Iterator<Item = (&'static str, &'static str, Permission)> {
-    let actions =
-        ROUTES.iter().flat_map(|route| route.actions.iter().map(|action| (route.pattern, action)));
+    let actions = ROUTES
+        .iter()
+        .flat_map(|route| route.actions.iter().map(|action| (route.pattern, action)));
     actions.flat_map(|(pattern, action)| {
-        action.methods.iter().map(move |method| (method.as_str(), pattern, action.permission))
+        action
+            .methods
+            .iter()
+            .map(move |method| (method.as_str(), pattern, action.permission))
     })
 }
 
@@ -70,7 +74,11 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         _ => json!({}),
     };
     let of_operators = ["/rotate", "/datacenter/", "/operator/copies", "/promote/"];
-    if ["/v1/kv", "/v1/dry-run/", "/v1/snapshot"].into_iter().chain(of_operators).any(has) {
+    if ["/v1/kv", "/v1/dry-run/", "/v1/snapshot"]
+        .into_iter()
+        .chain(of_operators)
+        .any(has)
+    {
         // These refuse parameters that they do not know.
         return (format!("{pattern}{rest}?pretty"), body);
     }
@@ -84,14 +92,22 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         _ if has("/connect/intentions/") => "&source=b&destination=db&by=source&name=db",
         _ => "",
     };
-    (format!("{pattern}{rest}?enable=false&resource=key&access=read{more}"), body)
+    (
+        format!("{pattern}{rest}?enable=false&resource=key&access=read{more}"),
+        body,
+    )
 }
 
 /// The text of the answer; of a stream, its status line.
 pub fn answer(user: &User, method: &str, (path, body): &(String, Value)) -> String {
-    if !["/v1/agent/monitor", "/v1/agent/metrics/stream", "/v1/feed", "/v1/agent/connect/updates"]
-        .iter()
-        .any(|stream| path.starts_with(stream))
+    if ![
+        "/v1/agent/monitor",
+        "/v1/agent/metrics/stream",
+        "/v1/feed",
+        "/v1/agent/connect/updates",
+    ]
+    .iter()
+    .any(|stream| path.starts_with(stream))
     {
         return user.send(method, path, &body.to_string()).text();
     }
@@ -101,18 +117,34 @@ pub fn answer(user: &User, method: &str, (path, body): &(String, Value)) -> Stri
 /// Announces a body, and does not send it.
 pub fn status_line(user: &User, request: &str, bytes: usize) -> String {
     let mut stream = TcpStream::connect(user.http).expect("a connection");
-    let head = format!("Host: a\r\nX-Consul-Token: {}\r\nContent-Length: {bytes}", user.secret);
-    stream.write_all(format!("{request} HTTP/1.1\r\n{head}\r\n\r\n").as_bytes()).expect("sent");
-    BufReader::new(stream).lines().next().expect("an answer").expect("a line")
+    let head = format!(
+        "Host: a\r\nX-Consul-Token: {}\r\nContent-Length: {bytes}",
+        user.secret
+    );
+    stream
+        .write_all(format!("{request} HTTP/1.1\r\n{head}\r\n\r\n").as_bytes())
+        .expect("sent");
+    BufReader::new(stream)
+        .lines()
+        .next()
+        .expect("an answer")
+        .expect("a line")
 }
 
 pub fn is_refusal(text: &str) -> bool {
     text.contains("lacks permission")
-        || ["Permission denied", "ACL not found", "HTTP/1.1 403 Forbidden"].contains(&text.trim())
+        || [
+            "Permission denied",
+            "ACL not found",
+            "HTTP/1.1 403 Forbidden",
+        ]
+        .contains(&text.trim())
 }
 
 pub fn has_rows(text: &str) -> bool {
-    [MARK, "\"web\"", ">web<", "\"node1\""].iter().any(|mark| text.contains(mark))
+    [MARK, "\"web\"", ">web<", "\"node1\""]
+        .iter()
+        .any(|mark| text.contains(mark))
 }
 
 /// What each kind of token may do, written without the authorizer.
@@ -162,13 +194,21 @@ fn every_route_answers_every_kind_of_token_as_its_table_says() {
     let expiring = root.token(&json!({ "Policies": all, "ExpirationTTL": "1m" }));
     let deleted = root.token(&json!({ "Policies": all }));
     assert_eq!(
-        root.send("DELETE", &format!("/v1/acl/token/{}", deleted.accessor()), "").status,
+        root.send(
+            "DELETE",
+            &format!("/v1/acl/token/{}", deleted.accessor()),
+            ""
+        )
+        .status,
         200
     );
     let users = [
         ("none", root.with("")),
         ("anonymous", root.with("anonymous")),
-        ("read", root.token(&json!({ "Policies": [{ "Name": "builtin/global-read-only" }] }))),
+        (
+            "read",
+            root.token(&json!({ "Policies": [{ "Name": "builtin/global-read-only" }] })),
+        ),
         ("write", root.clone()),
         ("deleted", deleted),
         (
@@ -188,7 +228,9 @@ fn every_route_answers_every_kind_of_token_as_its_table_says() {
         for entry @ (method, pattern, _) in entries() {
             let is_allowed = is_allowed(kind, entry);
             let other = (pattern == "/v1/agent/leave" && is_allowed).then(|| closed(""));
-            let user = other.as_ref().map_or(user.clone(), |(_, root)| root.with(&user.secret));
+            let user = other
+                .as_ref()
+                .map_or(user.clone(), |(_, root)| root.with(&user.secret));
             let text = answer(&user, method, &example(method, pattern, &session));
             let is_unknown = pattern == "/v1/acl/token/self" && text.contains("ACL not found");
             if (is_refusal(&text) || is_unknown) == is_allowed {

@@ -26,8 +26,11 @@ const CLOSED: &str = r#"acl { enabled = true default_policy = "deny" token_ttl =
 
 /// A dev agent that denies by default, and its management token.
 fn closed(config: &str) -> (Agent, User) {
-    let agent =
-        AgentCommand::dev(program_path()).config(CLOSED).config(config).start().expect("an agent");
+    let agent = AgentCommand::dev(program_path())
+        .config(CLOSED)
+        .config(config)
+        .start()
+        .expect("an agent");
     let root = User::of(&agent, ROOT);
     (agent, root)
 }
@@ -41,11 +44,17 @@ struct User {
 
 impl User {
     fn of(agent: &Agent, secret: &str) -> User {
-        User { http: agent.http, secret: secret.to_owned() }
+        User {
+            http: agent.http,
+            secret: secret.to_owned(),
+        }
     }
 
     fn with(&self, secret: &str) -> User {
-        User { http: self.http, secret: secret.to_owned() }
+        User {
+            http: self.http,
+            secret: secret.to_owned(),
+        }
     }
 
     fn try_send(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Answer> {

@@ -6,9 +6,16 @@ use crate::temp_dir;
 #[test]
 fn a_secondary_datacenter_gives_no_management_token_away() {
     let config = r#"primary_datacenter = "east" acl { enabled = true }"#;
-    let agent = AgentCommand::dev(program_path()).config(config).start().unwrap();
+    let agent = AgentCommand::dev(program_path())
+        .config(config)
+        .start()
+        .unwrap();
     let answer = User::of(&agent, "").send("PUT", "/v1/acl/bootstrap", "");
-    assert!(answer.text().contains("primary_datacenter"), "{}", answer.text());
+    assert!(
+        answer.text().contains("primary_datacenter"),
+        "{}",
+        answer.text()
+    );
 }
 
 #[test]
@@ -19,9 +26,17 @@ fn an_emptied_token_and_an_empty_file_hide_no_other_token() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let reload = |token: &str| {
         let mut command = crate::program(&["reload", &format!("-http-addr={}", agent.http)]);
-        command.env("CONSUL_HTTP_TOKEN_FILE", file.path()).env("CONSUL_HTTP_TOKEN", token);
-        String::from_utf8(command.stderr(std::process::Stdio::piped()).output().unwrap().stderr)
-            .unwrap()
+        command
+            .env("CONSUL_HTTP_TOKEN_FILE", file.path())
+            .env("CONSUL_HTTP_TOKEN", token);
+        String::from_utf8(
+            command
+                .stderr(std::process::Stdio::piped())
+                .output()
+                .unwrap()
+                .stderr,
+        )
+        .unwrap()
     };
     assert!(reload("a\r").contains("line break"));
     assert_eq!(reload(ROOT), "");
@@ -37,8 +52,13 @@ fn a_client_agent_blames_no_valid_token() {
         User::of(&server, ROOT).token(&json!({ "ServiceIdentities": [{ "ServiceName": "web" }] }));
     let client = AgentCommand::client(program_path(), "c", &dir.path().join("c"), &servers)
         .config(CLOSED)
-        .config(&format!(r#"acl {{ down_policy = "deny" tokens {{ agent = {ROOT:?} }} }}"#))
-        .config(&format!(r#"service {{ name = "web" token = {:?} }}"#, web.secret))
+        .config(&format!(
+            r#"acl {{ down_policy = "deny" tokens {{ agent = {ROOT:?} }} }}"#
+        ))
+        .config(&format!(
+            r#"service {{ name = "web" token = {:?} }}"#,
+            web.secret
+        ))
         .start()
         .unwrap();
     let root = User::of(&client, ROOT);
@@ -58,7 +78,10 @@ fn an_invalid_rule_has_its_line_and_column() {
     let (_agent, root) = closed("");
     let policy = json!({ "Name": "p", "Rules": "\nacl = \"raed\"" });
     let answer = root.send("PUT", "/v1/acl/policy", &policy.to_string());
-    assert_eq!(answer.header("x-tribune-acl-reason"), Some("the rule at 2:7 is invalid"));
+    assert_eq!(
+        answer.header("x-tribune-acl-reason"),
+        Some("the rule at 2:7 is invalid")
+    );
 }
 
 #[test]
@@ -68,7 +91,11 @@ fn a_load_balancer_says_that_its_token_is_refused() {
         r#"acl {{ tokens {{ dns = "deleted" }} }}
         load_balancer {{ service = "web" listen = "{listen}" }}"#
     ));
-    User { http: listen, ..root }.await_text("/", "token of the load balancer is refused", true);
+    User {
+        http: listen,
+        ..root
+    }
+    .await_text("/", "token of the load balancer is refused", true);
 }
 
 #[test]
@@ -117,14 +144,33 @@ fn validate_refuses_what_the_agent_refuses() {
         ("verify_outgoing = true", "needs ca_file"),
         ("auto_encrypt { tls = true }", "needs ca_file"),
         ("ports { serf_lan = -1 }", "serf_lan is disabled"),
-        ("acl { enabled = true msp_disable_bootstrap = true }", "anybody could bootstrap"),
-        (r#"http_config { block_endpoints = ["v1/kv"] }"#, "blocks nothing"),
-        (r#"http_config { block_endpoints = ["/v1/kv/*"] }"#, "blocks nothing"),
-        (r#"http_config { block_endpoints = ["/kv"] }"#, "blocks nothing"),
-        (r#"server = true bootstrap = true acl { initial_file = "first" }"#, "initial_file"),
+        (
+            "acl { enabled = true msp_disable_bootstrap = true }",
+            "anybody could bootstrap",
+        ),
+        (
+            r#"http_config { block_endpoints = ["v1/kv"] }"#,
+            "blocks nothing",
+        ),
+        (
+            r#"http_config { block_endpoints = ["/v1/kv/*"] }"#,
+            "blocks nothing",
+        ),
+        (
+            r#"http_config { block_endpoints = ["/kv"] }"#,
+            "blocks nothing",
+        ),
+        (
+            r#"server = true bootstrap = true acl { initial_file = "first" }"#,
+            "initial_file",
+        ),
     ] {
         // An agent of the developer may have the usual ports of 127.0.0.1.
-        let address = if cfg!(tribune_portable) { "127.0.0.1" } else { "127.0.41.9" };
+        let address = if cfg!(tribune_portable) {
+            "127.0.0.1"
+        } else {
+            "127.0.41.9"
+        };
         let common = format!(r#"data_dir = "data" bind_addr = "{address}""#);
         std::fs::write(dir.path().join("a.hcl"), format!("{common} {config}")).unwrap();
         for words in [["validate", "a.hcl"], ["agent", "-config-file=a.hcl"]] {

@@ -16,9 +16,15 @@ fn snapshot(at: &User, folder: &Path, words: &str) -> String {
 
 fn snapshot_as(name: &str, at: &User, folder: &Path, words: &str) -> String {
     let mut command = program(&Vec::from_iter(format!("snapshot {words} file").split(' ')));
-    command.env("CONSUL_HTTP_ADDR", at.http.to_string()).env("CONSUL_HTTP_TOKEN", &at.secret);
-    let output =
-        command.arg0(name).current_dir(folder).stderr(Stdio::piped()).output().expect("it runs");
+    command
+        .env("CONSUL_HTTP_ADDR", at.http.to_string())
+        .env("CONSUL_HTTP_TOKEN", &at.secret);
+    let output = command
+        .arg0(name)
+        .current_dir(folder)
+        .stderr(Stdio::piped())
+        .output()
+        .expect("it runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{text}");
     text
@@ -39,13 +45,20 @@ fn a_login_ends_with_its_method_or_is_named_with_it() {
     let rule = json!({ "AuthMethod": "m", "BindType": "node", "BindName": "a" });
     root.write("/v1/acl/binding-rule", &rule);
     let node = login();
-    let [of_web, of_node] = [&web, &node]
-        .map(|user| format!(":\n  {} token created via login (auth method m)\n", user.accessor()));
+    let [of_web, of_node] = [&web, &node].map(|user| {
+        format!(
+            ":\n  {} token created via login (auth method m)\n",
+            user.accessor()
+        )
+    });
     let warning = format!("Replace and delete them{of_node}");
     let output = snapshot(&root, dir.path(), "restore -dry-run");
     assert_has(&output, &format!("the file lacks them{of_web}"));
     assert_has(&output, &warning);
-    assert_has(&snapshot_as("consul", &root, dir.path(), "restore"), &warning);
+    assert_has(
+        &snapshot_as("consul", &root, dir.path(), "restore"),
+        &warning,
+    );
     assert_eq!([&web, &node].map(works), [false, true]);
 }
 
@@ -69,20 +82,32 @@ fn a_restore_asks_the_agents_for_their_tokens_and_names_a_silent_one() {
 
     at_client.write("/v1/agent/token/default", &json!({ "Token": used.secret }));
     let output = snapshot(&root, dir.path(), "restore -dry-run");
-    assert!(output.contains(&stays) && !output.contains("Warning"), "{output}");
+    assert!(
+        output.contains(&stays) && !output.contains("Warning"),
+        "{output}"
+    );
 
     client.process.pause().unwrap();
     let output = snapshot(&root, dir.path(), "restore");
-    assert_has(&output, "may lose one:\n  web: the tokens of its last report stay\n");
+    assert_has(
+        &output,
+        "may lose one:\n  web: the tokens of its last report stay\n",
+    );
     assert_eq!([&used, &unused].map(works), [true, false]);
     // No other token is lost now, so the silent agent does not matter.
     let output = snapshot(&root, dir.path(), "restore -dry-run");
-    assert!(output.contains(&stays) && !output.contains("Warning"), "{output}");
+    assert!(
+        output.contains(&stays) && !output.contains("Warning"),
+        "{output}"
+    );
 
     server.process.kill();
     let _server = servers[0].start().unwrap();
     let output = snapshot(&root, dir.path(), "restore -dry-run");
-    assert_has(&output, "may lose one:\n  web: the leader has no report of it\n");
+    assert_has(
+        &output,
+        "may lose one:\n  web: the leader has no report of it\n",
+    );
 }
 
 #[test]
@@ -94,10 +119,19 @@ fn a_dry_run_and_a_diff_show_intentions_and_settings_but_no_secret() {
     };
     let set_secrets = |ca: Value, key: String| {
         let config = json!({ "JWTValidationPubKeys": key });
-        root.write("/v1/acl/auth-method", &json!({ "Name": "m", "Type": "jwt", "Config": config }));
-        root.write("/v1/connect/ca/configuration", &json!({ "Provider": "consul", "Config": ca }));
+        root.write(
+            "/v1/acl/auth-method",
+            &json!({ "Name": "m", "Type": "jwt", "Config": config }),
+        );
+        root.write(
+            "/v1/connect/ca/configuration",
+            &json!({ "Provider": "consul", "Config": ca }),
+        );
     };
-    set_secrets(json!({ "LeafCertTTL": "48h" }), Issuer::new().0.public_key_pem());
+    set_secrets(
+        json!({ "LeafCertTTL": "48h" }),
+        Issuer::new().0.public_key_pem(),
+    );
     intend("web", "allow");
     intend("same", "allow");
     snapshot(&root, dir.path(), "save");
@@ -126,8 +160,13 @@ added    setting  history limits of app/
     (0..22).for_each(|key| drop(root.write(&format!("/v1/kv/{key}"), &json!(1))));
     root.write("/v1/kv-limits/secret/?history=0", &Value::Null);
     let output = snapshot(&root, dir.path(), "restore -dry-run");
-    assert!(!output.contains("secret/"), "a history that is off stays off: {output}");
-    expected.lines().for_each(|line| assert_has(&output, &format!("  {line}\n")));
+    assert!(
+        !output.contains("secret/"),
+        "a history that is off stays off: {output}"
+    );
+    expected
+        .lines()
+        .for_each(|line| assert_has(&output, &format!("  {line}\n")));
     assert_has(&output, "  and 2 more of this kind\n");
     let output = snapshot(&root, dir.path(), "restore -dry-run -only=acl");
     assert_has(&output, "undoes:\n  changed  auth method  m\n\n");
@@ -141,14 +180,27 @@ fn a_method_with_single_strings_works_after_a_restore_from_the_format_of_consul(
         "BoundAudiences": "a", "ClaimMappings": [{ "user": "user" }], "ExpirationLeeway": "60",
     });
     let mut create = program(&["acl", "auth-method", "create", "-name=m", "-type=jwt"]);
-    create.args([format!("-config={config}"), format!("-http-addr={}", root.http)]);
-    assert!(create.env("CONSUL_HTTP_TOKEN", ROOT).output().unwrap().status.success());
+    create.args([
+        format!("-config={config}"),
+        format!("-http-addr={}", root.http),
+    ]);
+    assert!(
+        create
+            .env("CONSUL_HTTP_TOKEN", ROOT)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
     let rule = json!({ "AuthMethod": "m", "BindType": "service", "BindName": "${value.user}" });
     root.write("/v1/acl/binding-rule", &rule);
     snapshot(&root, dir.path(), "save -format=consul");
     let (_other, other) = closed("");
     snapshot(&other, dir.path(), "restore");
-    assert_eq!(parsed(&other.get("/v1/acl/auth-method/m"))["Config"], config);
+    assert_eq!(
+        parsed(&other.get("/v1/acl/auth-method/m"))["Config"],
+        config
+    );
     let status = |audience| issuer.login(&other, &json!({ "aud": audience })).status;
     assert_eq!(["a", "b"].map(status), [200, 500]);
 }

@@ -15,7 +15,10 @@ struct Machine {
 
 impl Machine {
     fn user(&self) -> User {
-        User { http: self.command.http(), secret: self.secret.lock().expect("a token").clone() }
+        User {
+            http: self.command.http(),
+            secret: self.secret.lock().expect("a token").clone(),
+        }
     }
 
     /// Returns the number of requests.
@@ -42,7 +45,11 @@ impl Machine {
         let config =
             format!("enabled = true enable_token_persistence = true default_policy = {policy:?}");
         *agent = Some(
-            self.command.clone().config(&format!("acl {{ {config} }}")).start().expect("it starts"),
+            self.command
+                .clone()
+                .config(&format!("acl {{ {config} }}"))
+                .start()
+                .expect("it starts"),
         );
         self.user().await_text("/v1/kv/app/?keys", "app/", true);
     }
@@ -62,16 +69,33 @@ fn a_cluster_under_load_closes_without_a_failed_request() {
     };
     let machines: Vec<_> = servers.into_iter().chain(clients).map(machine).collect();
     for machine in &machines {
-        machine.agent.write().unwrap().as_mut().unwrap().first_write().unwrap();
+        machine
+            .agent
+            .write()
+            .unwrap()
+            .as_mut()
+            .unwrap()
+            .first_write()
+            .unwrap();
     }
     let nobody = machines[3].user();
-    nobody.await_text("/v1/operator/autopilot/health", "\"FailureTolerance\":1", true);
+    nobody.await_text(
+        "/v1/operator/autopilot/health",
+        "\"FailureTolerance\":1",
+        true,
+    );
     std::thread::scope(|scope| {
-        let programs: Vec<_> =
-            machines[2..].iter().map(|machine| scope.spawn(|| machine.work(&ends))).collect();
+        let programs: Vec<_> = machines[2..]
+            .iter()
+            .map(|machine| scope.spawn(|| machine.work(&ends)))
+            .collect();
         let stop = StopOnDrop(&ends);
-        machines[..4].iter().for_each(|machine| machine.restart("allow"));
-        let root = nobody.with(text(&nobody.write("/v1/acl/bootstrap", &json!({}))["SecretID"]));
+        machines[..4]
+            .iter()
+            .for_each(|machine| machine.restart("allow"));
+        let root = nobody.with(text(
+            &nobody.write("/v1/acl/bootstrap", &json!({}))["SecretID"],
+        ));
         root.await_text("/v1/acl/usage", r#""SilentAgents":["b"]"#, true);
         machines[4].restart("allow");
         root.await_text("/v1/acl/usage", r#""SilentAgents":[]"#, true);
@@ -81,7 +105,9 @@ fn a_cluster_under_load_closes_without_a_failed_request() {
         for (machine, name) in machines[3..].iter().zip(["a", "b"]) {
             let node = root
                 .token(&json!({ "NodeIdentities": [{ "NodeName": name, "Datacenter": "dc1" }] }));
-            machine.user().write("/v1/agent/token/agent", &json!({ "Token": node.secret }));
+            machine
+                .user()
+                .write("/v1/agent/token/agent", &json!({ "Token": node.secret }));
         }
         for machine in &machines {
             let _paused = machine.agent.write();
@@ -89,8 +115,17 @@ fn a_cluster_under_load_closes_without_a_failed_request() {
         }
         machines.iter().for_each(|machine| machine.restart("deny"));
         drop(stop);
-        let requests: usize = programs.into_iter().map(|program| program.join().unwrap()).sum();
+        let requests: usize = programs
+            .into_iter()
+            .map(|program| program.join().unwrap())
+            .sum();
         println!("{requests} requests, none failed");
-        assert_eq!([nobody.get("/v1/kv/app/a").status, app.get("/v1/kv/other").status], [403; 2]);
+        assert_eq!(
+            [
+                nobody.get("/v1/kv/app/a").status,
+                app.get("/v1/kv/other").status
+            ],
+            [403; 2]
+        );
     });
 }

@@ -67,22 +67,38 @@ fn a_reload_applies_a_valid_file_and_ignores_an_invalid_one() {
     let folder = Folder::new();
     folder.write("service { name = \"early\" port = 1 }");
     let agent = folder.start();
-    eventually(&agent, "/v1/agent/services", |body| body.contains("\"early\""));
+    eventually(&agent, "/v1/agent/services", |body| {
+        body.contains("\"early\"")
+    });
 
     folder.write("service { name = \"late\" port = 2 }");
     reload(&agent);
     let services = get(&agent, "/v1/agent/services");
-    assert!(services.contains("\"late\"") && !services.contains("\"early\""), "{services}");
+    assert!(
+        services.contains("\"late\"") && !services.contains("\"early\""),
+        "{services}"
+    );
 
     folder.write("service { name = \"never\" port = 3 }\nnonsense = true");
-    let refused = format!("{:#}", agent.put("/v1/agent/reload", "").expect_err("refused"));
-    assert!(refused.contains(" 500 ") && refused.contains("key nonsense"), "{refused}");
+    let refused = format!(
+        "{:#}",
+        agent.put("/v1/agent/reload", "").expect_err("refused")
+    );
+    assert!(
+        refused.contains(" 500 ") && refused.contains("key nonsense"),
+        "{refused}"
+    );
     let services = get(&agent, "/v1/agent/services");
-    assert!(services.contains("\"late\"") && !services.contains("\"never\""), "{services}");
+    assert!(
+        services.contains("\"late\"") && !services.contains("\"never\""),
+        "{services}"
+    );
 
     folder.write("service { name = \"by_signal\" port = 4 }");
     agent.process.signal(Signal::HUP).expect("it runs");
-    eventually(&agent, "/v1/agent/services", |body| body.contains("\"by_signal\""));
+    eventually(&agent, "/v1/agent/services", |body| {
+        body.contains("\"by_signal\"")
+    });
 }
 
 /// Reads the list of services every millisecond. Returns the number of answers, or what was
@@ -108,7 +124,9 @@ impl Poller {
                 };
                 let found = body.matches(begins).count();
                 if found != expected {
-                    return Err(format!("answer {answers} has {found} of {expected} services"));
+                    return Err(format!(
+                        "answer {answers} has {found} of {expected} services"
+                    ));
                 }
                 client = Some(open);
                 answers += 1;
@@ -128,17 +146,32 @@ impl Poller {
 #[ignore = "needs root"]
 fn a_reload_keeps_the_name_of_the_node_after_the_host_has_got_another() {
     let ports = AgentCommand::dev(program_path());
-    let settings = ports.ports.iter().map(|(name, port)| format!("{name} = {port} "));
+    let settings = ports
+        .ports
+        .iter()
+        .map(|(name, port)| format!("{name} = {port} "));
     let mut laptop = tribune_testkit::command("unshare");
-    laptop.arg("--uts").arg(program_path()).args(["agent", "-dev", "-hcl"]);
+    laptop
+        .arg("--uts")
+        .arg(program_path())
+        .args(["agent", "-dev", "-hcl"]);
     laptop.arg(format!("ports {{ {} }}", String::from_iter(settings)));
     let mut agent = Agent::spawn("laptop", &mut laptop, ports.http(), None).unwrap();
     agent.wait_until_ready().unwrap();
-    wait_until("a session", || agent.put("/v1/session/create", "").map(drop)).unwrap();
+    wait_until("a session", || {
+        agent.put("/v1/session/create", "").map(drop)
+    })
+    .unwrap();
 
     let mut rename = tribune_testkit::command("nsenter");
     rename.arg(format!("--target={}", agent.process.pid()));
-    assert!(rename.args(["--uts", "hostname", "dhcp-7.example"]).status().unwrap().success());
+    assert!(
+        rename
+            .args(["--uts", "hostname", "dhcp-7.example"])
+            .status()
+            .unwrap()
+            .success()
+    );
     reload(&agent);
     agent.put("/v1/session/create", "").unwrap();
     stop(agent);
@@ -150,9 +183,15 @@ fn rows(agent: &Agent) -> Vec<serde_json::Value> {
     let mut services: serde_json::Value = serde_json::from_str(&services).expect("JSON");
     let checks = get(agent, "/v1/health/node/node1");
     let mut checks: serde_json::Value = serde_json::from_str(&checks).expect("JSON");
-    let services = services["Services"].as_array_mut().expect("a list").drain(..);
+    let services = services["Services"]
+        .as_array_mut()
+        .expect("a list")
+        .drain(..);
     let checks = checks.as_array_mut().expect("a list").drain(..);
-    services.chain(checks).filter(|row| row["ID"] != "consul").collect()
+    services
+        .chain(checks)
+        .filter(|row| row["ID"] != "consul")
+        .collect()
 }
 
 #[test]
@@ -173,7 +212,10 @@ fn a_service_of_a_file_never_leaves_the_catalog_at_a_reload_or_a_restart() {
     folder.write(&format!("{services}service {{ name = \"more\" }}"));
     reload(&agent);
     let with_more = rows(&agent);
-    assert!(before.iter().all(|row| with_more.contains(row)), "a reload changed a row");
+    assert!(
+        before.iter().all(|row| with_more.contains(row)),
+        "a reload changed a row"
+    );
     assert_eq!(with_more.len(), before.len() + 1);
 
     stop(agent);
@@ -181,7 +223,10 @@ fn a_service_of_a_file_never_leaves_the_catalog_at_a_reload_or_a_restart() {
     assert!(rows(&agent) == with_more, "a restart changed a row");
     agent.process.kill();
     let agent = start(&command);
-    assert!(rows(&agent) == with_more, "a restart after a kill changed a row");
+    assert!(
+        rows(&agent) == with_more,
+        "a restart after a kill changed a row"
+    );
     assert!(poller.end().expect("no service is missing") > 0);
 }
 
@@ -192,7 +237,9 @@ fn a_reload_applies_node_meta_and_dns_settings() {
         "service { name = \"web\" port = 1 check = { ttl = \"60s\" status = \"warning\" } }";
     folder.write(&format!("{service}\nnode_meta {{ rack = \"a\" }}"));
     let agent = folder.start();
-    eventually(&agent, "/v1/catalog/service/web", |body| body.contains("\"rack\":\"a\""));
+    eventually(&agent, "/v1/catalog/service/web", |body| {
+        body.contains("\"rack\":\"a\"")
+    });
     let why = get(&agent, "/v1/agent/why/service/web");
     assert!(why.contains("\"DnsOnlyPassing\":false"), "{why}");
 
@@ -207,7 +254,9 @@ fn a_reload_applies_node_meta_and_dns_settings() {
     assert!(itself.contains("\"rack\":\"b\""), "{itself}");
     let why = get(&agent, "/v1/agent/why/service/web");
     assert!(why.contains("\"DnsOnlyPassing\":true"), "{why}");
-    agent.put("/v1/agent/check/warn/service:web?note=words", "").expect("noted");
+    agent
+        .put("/v1/agent/check/warn/service:web?note=words", "")
+        .expect("noted");
     let checks = get(&agent, "/v1/agent/checks");
     assert!(!checks.contains("words"), "{checks}");
 }
@@ -217,28 +266,52 @@ fn the_command_line_filters_the_catalog() {
     let folder = Folder::new();
     folder.write("service { name = \"web\" port = 1 tags = [\"v2\"] meta = { version = \"2\" } }");
     let agent = folder.start();
-    eventually(&agent, "/v1/catalog/service/web", |body| body.contains("\"ServiceName\":\"web\""));
+    eventually(&agent, "/v1/catalog/service/web", |body| {
+        body.contains("\"ServiceName\":\"web\"")
+    });
     let run = |words: &[&str]| {
         let mut command = program(words);
-        command.env("CONSUL_HTTP_ADDR", agent.http.to_string()).stderr(Stdio::piped());
+        command
+            .env("CONSUL_HTTP_ADDR", agent.http.to_string())
+            .stderr(Stdio::piped());
         let done = command.output().expect("the program runs");
         String::from_utf8_lossy(&done.stdout).into_owned() + &String::from_utf8_lossy(&done.stderr)
     };
-    assert_eq!(run(&["catalog", "services", "-filter=ServiceMeta.version == 2"]), "web\n");
+    assert_eq!(
+        run(&["catalog", "services", "-filter=ServiceMeta.version == 2"]),
+        "web\n"
+    );
     assert_eq!(
         run(&["catalog", "services", "-tags", "-filter=v2 in ServiceTags"]),
         "web      v2\n"
     );
     let nothing = "No services match the given query - try expanding your search.\n";
-    assert_eq!(run(&["catalog", "services", "-filter=ServiceMeta.version == 3"]), nothing);
+    assert_eq!(
+        run(&["catalog", "services", "-filter=ServiceMeta.version == 3"]),
+        nothing
+    );
     let of_node = ["catalog", "services", "-node=", "-filter=Meta.version == 2"];
     let node = get(&agent, "/v1/agent/self");
     let node: serde_json::Value = serde_json::from_str(&node).expect("JSON");
-    let name = format!("-node={}", node["Config"]["NodeName"].as_str().expect("a name"));
-    let of_node = of_node.map(|word| if word == "-node=" { name.as_str() } else { word });
+    let name = format!(
+        "-node={}",
+        node["Config"]["NodeName"].as_str().expect("a name")
+    );
+    let of_node = of_node.map(|word| {
+        if word == "-node=" {
+            name.as_str()
+        } else {
+            word
+        }
+    });
     assert_eq!(run(&of_node), "web\n");
     assert!(run(&["catalog", "services", "-filter=Nope==1"]).contains("Selector \"Nope\""));
-    let nodes = run(&["catalog", "nodes", "-service=web", "-filter=ServicePort == 1"]);
+    let nodes = run(&[
+        "catalog",
+        "nodes",
+        "-service=web",
+        "-filter=ServicePort == 1",
+    ]);
     assert_eq!(nodes.lines().count(), 2, "{nodes}");
     assert!(run(&["catalog", "nodes", "-filter=Meta.x == 1"]).starts_with("No nodes match"));
 }
@@ -261,21 +334,39 @@ fn commands_reach_an_agent_by_https_if_they_trust_it() {
         let mut command = program(&["kv", "get"]);
         command.args(flags).arg("first").stderr(Stdio::piped());
         command.env("CONSUL_HTTP_ADDR", format!("https://{address}:{port}"));
-        command.env("SSL_CERT_FILE", folder.path("none.pem")).envs(variables.iter().copied());
+        command
+            .env("SSL_CERT_FILE", folder.path("none.pem"))
+            .envs(variables.iter().copied());
         let done = command.output().expect("the program runs");
         String::from_utf8_lossy(&done.stdout).into_owned() + &String::from_utf8_lossy(&done.stderr)
     };
     let trusted = cert.to_str().expect("a path");
     assert_eq!(run(&[("CONSUL_CACERT", trusted)], &[]), "1\n");
-    assert_eq!(run(&[], &["-ca-file", trusted, "-tls-server-name=agent"]), "1\n");
+    assert_eq!(
+        run(&[], &["-ca-file", trusted, "-tls-server-name=agent"]),
+        "1\n"
+    );
     assert_eq!(run(&[("CONSUL_HTTP_SSL_VERIFY", "false")], &[]), "1\n");
     let plain = [("CONSUL_HTTP_ADDR", &*format!("{address}:{port}"))];
-    let switched = [plain[0], ("CONSUL_HTTP_SSL", "true"), ("CONSUL_CACERT", trusted)];
+    let switched = [
+        plain[0],
+        ("CONSUL_HTTP_SSL", "true"),
+        ("CONSUL_CACERT", trusted),
+    ];
     assert_eq!(run(&switched, &[]), "1\n");
-    let other_name = run(&[("CONSUL_CACERT", trusted)], &["-tls-server-name=elsewhere"]);
-    assert!(other_name.contains("tls: invalid peer certificate"), "{other_name}");
+    let other_name = run(
+        &[("CONSUL_CACERT", trusted)],
+        &["-tls-server-name=elsewhere"],
+    );
+    assert!(
+        other_name.contains("tls: invalid peer certificate"),
+        "{other_name}"
+    );
     let doubted = run(&[], &[]);
-    assert!(doubted.contains("https://127.0.0.1:") && doubted.contains("tls: "), "{doubted}");
+    assert!(
+        doubted.contains("https://127.0.0.1:") && doubted.contains("tls: "),
+        "{doubted}"
+    );
     let no_file = run(&[], &["-ca-file=nosuch.pem"]);
     assert!(no_file.contains("nosuch.pem"), "{no_file}");
 }
@@ -350,7 +441,10 @@ fn a_unix_socket_is_removed_when_the_agent_stops() {
     stream.write_all(request.as_bytes()).expect("sent");
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("an answer");
-    assert!(text.starts_with("HTTP/1.1 200") && text.ends_with("\r\n1"), "{text}");
+    assert!(
+        text.starts_with("HTTP/1.1 200") && text.ends_with("\r\n1"),
+        "{text}"
+    );
     stop(agent);
     assert!(!socket.exists(), "the socket was left behind");
 }
@@ -358,9 +452,15 @@ fn a_unix_socket_is_removed_when_the_agent_stops() {
 /// The output of a command line, which must succeed.
 fn command(agent: &Agent, words: &[&str]) -> String {
     let mut program = program(words);
-    program.env("CONSUL_HTTP_ADDR", agent.http.to_string()).stderr(Stdio::piped());
+    program
+        .env("CONSUL_HTTP_ADDR", agent.http.to_string())
+        .stderr(Stdio::piped());
     let done = program.output().expect("it runs");
-    assert!(done.status.success(), "{words:?}: {}", String::from_utf8_lossy(&done.stderr));
+    assert!(
+        done.status.success(),
+        "{words:?}: {}",
+        String::from_utf8_lossy(&done.stderr)
+    );
     String::from_utf8_lossy(&done.stdout).into_owned()
 }
 
@@ -373,7 +473,10 @@ fn commands_reach_the_key_and_the_datacenter_that_they_name() {
         command(&agent, &["kv", "put", key, key]);
     }
     command(&agent, &["kv", "delete", "a/b"]);
-    assert_eq!(command(&agent, &["kv", "get", "-recurse", "a"]), "a/../b:a/../b\na//b:a//b\n");
+    assert_eq!(
+        command(&agent, &["kv", "get", "-recurse", "a"]),
+        "a/../b:a/../b\na//b:a//b\n"
+    );
     assert_eq!(command(&agent, &["kv", "get", "a//b"]), "a//b\n");
     let services = ["catalog", "services", "-datacenter=EU-West"];
     assert_eq!(command(&agent, &services), "consul\n");
@@ -398,7 +501,10 @@ fn a_blocking_query_of_an_empty_prefix_ends_with_a_change_outside_it() {
     });
     // The write may come before or during the wait: both end it.
     command(&agent, &["kv", "put", "config/app/data", "2"]);
-    let later = answered.recv_timeout(WAIT_MAX).expect("in time").expect("an answer");
+    let later = answered
+        .recv_timeout(WAIT_MAX)
+        .expect("in time")
+        .expect("an answer");
     assert!(later.status == 404 && later.index() > index, "{later:?}");
 }
 

@@ -42,23 +42,36 @@ pub fn gauge(agent: &Agent, token: &str, name: &str) -> usize {
     let (_, body) = get(agent, &format!("/v1/agent/metrics?token={token}"));
     // A dev agent indents its JSON.
     let body = String::from_iter(body.split_whitespace());
-    let (_, rest) = body.split_once(&format!("{name}\",\"Value\":")).expect("the gauge");
-    rest.chars().take_while(char::is_ascii_digit).collect::<String>().parse().expect("a number")
+    let (_, rest) = body
+        .split_once(&format!("{name}\",\"Value\":"))
+        .expect("the gauge");
+    rest.chars()
+        .take_while(char::is_ascii_digit)
+        .collect::<String>()
+        .parse()
+        .expect("a number")
 }
 
 #[test]
 fn waiting_requests_are_answered_at_shutdown() {
     let dir = temp_dir();
     let mut agent = start(&server(dir.path()));
-    agent.put("/v1/agent/service/register", "{\"Name\":\"s\"}").expect("registered");
+    agent
+        .put("/v1/agent/service/register", "{\"Name\":\"s\"}")
+        .expect("registered");
     let (key, _) = get(&agent, "/v1/kv/first");
     let (service, _) = get(&agent, "/v1/health/service/consul");
     let (event, _) = get(&agent, "/v1/event/list");
     let (_, definition) = get(&agent, "/v1/agent/service/s");
-    let (_, hash) = definition.split_once("\"ContentHash\":\"").expect("its hash");
+    let (_, hash) = definition
+        .split_once("\"ContentHash\":\"")
+        .expect("its hash");
     let hash: String = hash.chars().take_while(|symbol| *symbol != '"').collect();
     let hashed = ask(&agent, &format!("/v1/agent/service/s?hash={hash}&wait=5m"));
-    let mut waiting = vec![ask(&agent, &format!("/v1/event/list?index={event}&wait=5m"))];
+    let mut waiting = vec![ask(
+        &agent,
+        &format!("/v1/event/list?index={event}&wait=5m"),
+    )];
     for _ in 0..WAITING {
         waiting.push(ask(&agent, &format!("/v1/kv/first?index={key}&wait=5m")));
         let path = format!("/v1/health/service/consul?passing&index={service}&wait=5m");
@@ -76,14 +89,24 @@ fn waiting_requests_are_answered_at_shutdown() {
     for (number, waiting) in waiting.into_iter().enumerate() {
         let answer = waiting.join().expect("an end").expect("an answer");
         // Nothing has changed.
-        assert!([event, key, service].contains(&answer.index()), "{number}: {answer:?}");
-        assert!(!answer.good().expect("200").is_empty(), "{number}: an empty answer");
+        assert!(
+            [event, key, service].contains(&answer.index()),
+            "{number}: {answer:?}"
+        );
+        assert!(
+            !answer.good().expect("200").is_empty(),
+            "{number}: an empty answer"
+        );
     }
     let same = hashed.join().expect("an end").expect("an answer");
     assert_eq!(same.good().expect("200"), definition);
     let address = agent.http;
     assert_eq!(agent.process.wait().expect("its end").code(), Some(0));
-    assert!(began.elapsed() < END_TIME_MAX, "it took {:?}", began.elapsed());
+    assert!(
+        began.elapsed() < END_TIME_MAX,
+        "it took {:?}",
+        began.elapsed()
+    );
     TcpListener::bind(address).expect("its port is free");
 }
 
@@ -111,7 +134,10 @@ fn a_monitor_ends_well_with_its_agent() {
         if !is_killed {
             let mut rest = String::new();
             lines.read_to_string(&mut rest).expect("the rest");
-            assert!(rest.contains(" shutting down"), "the last line was lost: {rest}");
+            assert!(
+                rest.contains(" shutting down"),
+                "the last line was lost: {rest}"
+            );
         }
     }
 }
@@ -124,7 +150,9 @@ fn get_until(agent: &Agent, lines: &mut impl std::io::BufRead, line: &mut String
         let over = std::sync::mpsc::RecvTimeoutError::Timeout;
         let mut client = Connection::open(address).expect("a connection");
         while is_done.recv_timeout(pause) == Err(over) {
-            client.send("GET", "/v1/status/leader", b"").expect("an answer");
+            client
+                .send("GET", "/v1/status/leader", b"")
+                .expect("an answer");
         }
     });
     lines.read_line(line).expect("a line");
@@ -136,7 +164,9 @@ fn get_until(agent: &Agent, lines: &mut impl std::io::BufRead, line: &mut String
 #[test]
 fn an_agent_that_would_be_open_where_it_should_be_closed_does_not_start() {
     let tls = "auto_config { enabled = true }";
-    let said = program(&["agent", "-dev", "-hcl", tls]).stderr(Stdio::piped()).output();
+    let said = program(&["agent", "-dev", "-hcl", tls])
+        .stderr(Stdio::piped())
+        .output();
     let said = said.expect("its end");
     let text = String::from_utf8_lossy(&said.stderr).into_owned();
     assert_eq!(said.status.code(), Some(1));

@@ -29,9 +29,16 @@ fn an_agent_starts_while_the_killed_one_still_ends() {
 fn a_client_agent_is_ready_once_it_uses_a_server() {
     let (dir, data) = (temp_dir(), temp_dir());
     let command = server(dir.path());
-    let client =
-        AgentCommand::client(program_path(), "c1", data.path(), std::slice::from_ref(&command));
-    let mut client = client.config("retry_interval = \"1s\"").spawn().expect("the agent starts");
+    let client = AgentCommand::client(
+        program_path(),
+        "c1",
+        data.path(),
+        std::slice::from_ref(&command),
+    );
+    let mut client = client
+        .config("retry_interval = \"1s\"")
+        .spawn()
+        .expect("the agent starts");
     let waits = client.next_notice().expect("a notice");
     assert!(waits.starts_with("STATUS=waiting for a server"), "{waits}");
     // Its own API answers meanwhile.
@@ -52,12 +59,19 @@ fn the_end_of_a_duplicate_leaves_the_first_agent_alone() {
     let server = start(&command);
     let client = |data| {
         let command = std::slice::from_ref(&command);
-        AgentCommand::client(program_path(), "c1", data, command).start().expect("an agent")
+        AgentCommand::client(program_path(), "c1", data, command)
+            .start()
+            .expect("an agent")
     };
     let first = client(first.path());
-    first.put("/v1/agent/service/register", r#"{"Name": "web"}"#).expect("registered");
+    first
+        .put("/v1/agent/service/register", r#"{"Name": "web"}"#)
+        .expect("registered");
     let mut duplicate = client(second.path());
-    duplicate.process.wait_for_log("have the same node name").expect("a warning");
+    duplicate
+        .process
+        .wait_for_log("have the same node name")
+        .expect("a warning");
     duplicate.process.signal(Signal::TERM).expect("it runs");
     duplicate.process.wait().expect("its end");
     let (mut index, until) = (0, Instant::now() + Duration::from_secs(5));
@@ -67,7 +81,10 @@ fn the_end_of_a_duplicate_leaves_the_first_agent_alone() {
         let path = format!("/v1/health/service/web?passing&index={index}&wait=5s");
         let answer = connection.send("GET", &path, b"").expect("an answer");
         index = answer.index();
-        assert!(answer.good().expect("good").contains("\"web\""), "the service is gone");
+        assert!(
+            answer.good().expect("good").contains("\"web\""),
+            "the service is gone"
+        );
     }
     assert!(!server.process.log().contains("node left the gossip pool"));
     stop(first);
@@ -81,7 +98,10 @@ fn a_server_without_its_data_directory_refuses_writes() {
     let mut agent = start(&server(&data));
     let aside = dir.path().join("aside");
     std::fs::rename(&data, &aside).expect("renamed");
-    agent.process.wait_for_log("data directory was removed").expect("what to do");
+    agent
+        .process
+        .wait_for_log("data directory was removed")
+        .expect("what to do");
     let write = || Ok(agent.connect()?.send("PUT", "/v1/kv/a", b"1")?.status);
     wait_until_equal("a refused write", &507, write).expect("refused");
     assert!(get(&agent, "/v1/kv/first?raw").starts_with('1'));
@@ -94,7 +114,10 @@ fn a_server_without_its_data_directory_refuses_writes() {
 fn a_first_server_that_lost_its_disk_returns_as_a_member_with_its_service() {
     let dir = temp_dir();
     let commands = AgentCommand::cluster(&program_path(), dir.path(), 2);
-    let mut others: Vec<_> = commands.iter().map(|one| one.spawn().expect("a server")).collect();
+    let mut others: Vec<_> = commands
+        .iter()
+        .map(|one| one.spawn().expect("a server"))
+        .collect();
     others[0].first_write().expect("a write");
     let lost = server(&dir.path().join("lost")).arg("-node=lost");
     let own_data = r#"service { name = "metrics" }
@@ -121,9 +144,14 @@ fn a_first_server_that_lost_its_disk_returns_as_a_member_with_its_service() {
 fn validate(dir: &Path, hcl: &str) -> (bool, String) {
     std::fs::write(dir.join("agent.hcl"), format!("data_dir = \"data\"\n{hcl}")).expect("a file");
     let mut command = program(&["validate", "agent.hcl"]);
-    command.current_dir(dir).stderr(std::process::Stdio::piped());
+    command
+        .current_dir(dir)
+        .stderr(std::process::Stdio::piped());
     let output = command.output().expect("it runs");
-    (output.status.success(), String::from_utf8(output.stderr).expect("text"))
+    (
+        output.status.success(),
+        String::from_utf8(output.stderr).expect("text"),
+    )
 }
 
 #[test]
@@ -144,7 +172,10 @@ fn validate_refuses_a_label_that_would_cut_off_other_datacenters() {
 fn validate_and_the_start_name_what_the_servers_will_not_sign() {
     const ADVICE: &str = r#"remove ["*.example", "server.example"] from auto_encrypt.dns_san"#;
     let dir = temp_dir();
-    let made = program(&["tls", "ca", "create"]).current_dir(dir.path()).output().unwrap();
+    let made = program(&["tls", "ca", "create"])
+        .current_dir(dir.path())
+        .output()
+        .unwrap();
     assert!(made.status.success());
     let hcl = r#"ca_file = "consul-agent-ca.pem"
         auto_encrypt { tls = true dns_san = ["*.example", "web.example", "server.example"] }"#;
@@ -152,7 +183,10 @@ fn validate_and_the_start_name_what_the_servers_will_not_sign() {
     assert!(is_valid && said.contains(ADVICE), "{said}");
     let client = AgentCommand::client(program_path(), "c1", &dir.path().join("data"), &[]);
     let mut client = client.folder(dir.path()).config(hcl).spawn().unwrap();
-    client.process.wait_for_log("this agent will get no certificate").unwrap();
+    client
+        .process
+        .wait_for_log("this agent will get no certificate")
+        .unwrap();
 }
 
 #[test]
@@ -163,7 +197,11 @@ fn validate_warns_where_start_in_standby_has_no_effect() {
         ("server = true serve_consul_agents = true", false),
     ] {
         let (_, said) = validate(temp_dir().path(), &format!("start_in_standby = true {hcl}"));
-        assert_eq!(said.contains("start_in_standby has no effect"), warns, "{hcl}: {said}");
+        assert_eq!(
+            said.contains("start_in_standby has no effect"),
+            warns,
+            "{hcl}: {said}"
+        );
     }
 }
 
@@ -174,8 +212,12 @@ fn validate_refuses_what_would_stop_the_start() {
     write("file", "text");
     std::fs::create_dir(dir.path().join("directory")).unwrap();
     let audit = |path| format!(r#"audit {{ enabled = true sink "a" {{ path = "{path}" }} }}"#);
-    let validate =
-        |hcl: &str| validate(dir.path(), &format!("server = true\nbootstrap = true\n{hcl}"));
+    let validate = |hcl: &str| {
+        validate(
+            dir.path(),
+            &format!("server = true\nbootstrap = true\n{hcl}"),
+        )
+    };
     let balancer = r#"load_balancer { service = "web" listen = "127.0.0.1:1" allow_on_server = true
         cert_file = "file" key_file = "file" }"#;
     let checks = r#"enable_agent_tls_for_checks = true cert_file = "file" key_file = "file""#;
@@ -188,37 +230,69 @@ fn validate_refuses_what_would_stop_the_start() {
     for (hcl, cause) in [
         (&*audit("file/audit.json"), r#""file" is not a directory"#),
         (&audit("directory"), "it is a directory"),
-        (r#"log_file = "file/deeper/""#, r#""file" is not a directory"#),
+        (
+            r#"log_file = "file/deeper/""#,
+            r#""file" is not a directory"#,
+        ),
         (r#"pid_file = "directory""#, "it is a directory"),
         (r#"addresses { http = "unix://file" }"#, "is not a socket"),
-        (&format!(r#"addresses {{ http = "unix://{}" }}"#, "x".repeat(120)), "too long"),
-        (r#"enable_syslog = true syslog_facility = "LOCAL9""#, "invalid facility"),
+        (
+            &format!(r#"addresses {{ http = "unix://{}" }}"#, "x".repeat(120)),
+            "too long",
+        ),
+        (
+            r#"enable_syslog = true syslog_facility = "LOCAL9""#,
+            "invalid facility",
+        ),
         (checks, "it contains no certificate"),
         (balancer, "it contains no certificate"),
-        (&format!("gossip_label = {:?}", "x".repeat(256)), "the label of the pool"),
-        (&(balancer_at("127.0.0.1") + &balancer_at("0.0.0.0")), "collides with"),
+        (
+            &format!("gossip_label = {:?}", "x".repeat(256)),
+            "the label of the pool",
+        ),
+        (
+            &(balancer_at("127.0.0.1") + &balancer_at("0.0.0.0")),
+            "collides with",
+        ),
     ] {
         let (is_valid, said) = validate(hcl);
         assert!(!is_valid && said.contains(cause), "{hcl}: {said}");
-        let command = server(&dir.path().join("data")).folder(dir.path()).config(hcl);
-        assert!(!command.spawn().unwrap().process.wait().unwrap().success(), "{hcl}");
+        let command = server(&dir.path().join("data"))
+            .folder(dir.path())
+            .config(hcl);
+        assert!(
+            !command.spawn().unwrap().process.wait().unwrap().success(),
+            "{hcl}"
+        );
     }
     assert!(validate(&audit("missing/deeper/audit.json")).0);
     assert!(!dir.path().join("missing").exists());
     let (is_valid, said) = validate(r#"addresses { http = "unix://missing/socket" }"#);
-    assert!(is_valid && said.contains("of a socket is missing"), "{said}");
+    assert!(
+        is_valid && said.contains("of a socket is missing"),
+        "{said}"
+    );
     for fields in ["", r#"name = "web" protocol = []"#] {
         let entry = format!(r#"{{ kind = "service-defaults" {fields} }}"#);
         let (is_valid, said) = validate(&format!("config_entries {{ bootstrap = [{entry}] }}"));
-        assert!(is_valid && said.contains("bootstrap[0]: it would not be written"), "{said}");
+        assert!(
+            is_valid && said.contains("bootstrap[0]: it would not be written"),
+            "{said}"
+        );
     }
     let intentions = r#"{ kind = "service-intentions" name = "web" sourcse = [] }"#;
     let (_, said) = validate(&format!("config_entries {{ bootstrap = [{intentions}] }}"));
     assert!(said.contains("all its callers are denied"), "{said}");
-    assert!(said.contains(r#"1 error occurred: * invalid config key "sourcse""#), "{said}");
+    assert!(
+        said.contains(r#"1 error occurred: * invalid config key "sourcse""#),
+        "{said}"
+    );
     // The data directory shows that the agent runs on this machine.
     let (is_valid, said) = validate(r#"client_addr = "192.0.2.1""#);
-    assert!(is_valid && said.contains("it has no address 192.0.2.1"), "{said}");
+    assert!(
+        is_valid && said.contains("it has no address 192.0.2.1"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -227,12 +301,22 @@ fn an_agent_that_has_no_token_yet_logs_no_warning_for_it() {
     let closed = r#"acl { enabled = true default_policy = "deny" }"#;
     let command = server(dir.path()).config(closed);
     let _server = command.start().unwrap();
-    let client =
-        AgentCommand::client(program_path(), "c1", data.path(), std::slice::from_ref(&command));
+    let client = AgentCommand::client(
+        program_path(),
+        "c1",
+        data.path(),
+        std::slice::from_ref(&command),
+    );
     let mut client = client.config(closed).start().unwrap();
-    client.process.wait_for_log("once it has a valid token").unwrap();
+    client
+        .process
+        .wait_for_log("once it has a valid token")
+        .unwrap();
     let log = client.process.log();
-    assert!(!log.contains("refuse a token") && !log.contains("keeps an old state"), "{log}");
+    assert!(
+        !log.contains("refuse a token") && !log.contains("keeps an old state"),
+        "{log}"
+    );
 }
 
 #[test]
@@ -243,23 +327,38 @@ fn the_wildcard_address_serves_an_advertised_ipv6_address() {
     }
     let (dir, data) = (temp_dir(), temp_dir());
     let everywhere = |command: AgentCommand, advertised: &str| {
-        command.arg("-bind=0.0.0.0").arg("-client=0.0.0.0").arg(format!("-advertise={advertised}"))
+        command
+            .arg("-bind=0.0.0.0")
+            .arg("-client=0.0.0.0")
+            .arg(format!("-advertise={advertised}"))
     };
     let allowed = r#"http_config { allow_write_http_from = ["127.0.0.0/8"] }
         serf_lan_allowed_cidrs = ["127.0.0.0/8", "::1/128"]"#;
     let command = everywhere(server(dir.path()), "::1").config(allowed);
     let server = start(&command);
-    let client =
-        AgentCommand::client(program_path(), "c1", data.path(), std::slice::from_ref(&command));
+    let client = AgentCommand::client(
+        program_path(),
+        "c1",
+        data.path(),
+        std::slice::from_ref(&command),
+    );
     let client = everywhere(client, "127.0.0.1").start().unwrap();
     client.put("/v1/kv/through-ipv6", "1").unwrap();
     assert!(get(&client, "/v1/status/leader").contains("[::1]:"));
     assert!(get(&server, "/v1/agent/members").contains(r#""Addr":"127.0.0.1""#));
     std::net::TcpStream::connect(("::1", command.dns().port())).unwrap();
     let at = format!("-http-addr=[::1]:{}", command.http().port());
-    assert!(program(&["kv", "put", &at, "from-localhost", "1"]).status().unwrap().success());
+    assert!(
+        program(&["kv", "put", &at, "from-localhost", "1"])
+            .status()
+            .unwrap()
+            .success()
+    );
     for address in ["::1", "127.0.0.1"] {
-        let to = (address.parse::<std::net::IpAddr>().unwrap(), command.dns().port());
+        let to = (
+            address.parse::<std::net::IpAddr>().unwrap(),
+            command.dns().port(),
+        );
         let answer = tribune_testkit::recording::dig(to.into(), "consul.service.consul AAAA");
         assert!(answer.unwrap().join("\n").contains("AAAA ::1"), "{address}");
     }

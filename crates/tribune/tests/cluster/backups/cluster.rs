@@ -9,20 +9,40 @@ use crate::{program_path, start, temp_dir};
 #[test]
 fn a_restore_reaches_waiting_queries_and_a_server_that_was_away() {
     let mut cluster = Cluster::start("");
-    let (data, file) = (cluster.data.path().join("c"), cluster.data.path().join("backup.snap"));
-    let client = start(&AgentCommand::client(program_path(), "c", &data, &cluster.commands));
+    let (data, file) = (
+        cluster.data.path().join("c"),
+        cluster.data.path().join("backup.snap"),
+    );
+    let client = start(&AgentCommand::client(
+        program_path(),
+        "c",
+        &data,
+        &cluster.commands,
+    ));
     // Rows that are longer than a part, and more than fit into memory.
     for key in 0..8 {
-        client.put(&format!("/v1/kv/long/{key}"), &key.to_string().repeat(400_000)).unwrap();
+        client
+            .put(
+                &format!("/v1/kv/long/{key}"),
+                &key.to_string().repeat(400_000),
+            )
+            .unwrap();
     }
     let saved = client.get("/v1/kv/?recurse").unwrap();
     output(&client, &format!("snapshot save {}", file.display())).expect("it is saved");
 
     client.put("/v1/kv/long/3", "changed").unwrap();
     client.put("/v1/kv/new", "1").unwrap();
-    client.put("/v1/agent/service/register", r#"{"Name": "later"}"#).unwrap();
+    client
+        .put("/v1/agent/service/register", r#"{"Name": "later"}"#)
+        .unwrap();
     cluster.agents.remove(2).process.kill();
-    let index = client.connect().unwrap().send("GET", "/v1/kv/new", b"").unwrap().index();
+    let index = client
+        .connect()
+        .unwrap()
+        .send("GET", "/v1/kv/new", b"")
+        .unwrap()
+        .index();
     let mut waiting = client.connect().unwrap();
     let path = format!("/v1/kv/long/3?raw&index={index}");
     let waiting = std::thread::spawn(move || waiting.send("GET", &path, b"").unwrap());
@@ -43,12 +63,19 @@ fn a_restore_reaches_waiting_queries_and_a_server_that_was_away() {
 #[test]
 fn the_next_leader_goes_on_with_backups_and_keeps_their_number() {
     let folder = temp_dir();
-    let other = folder.path().join("tribune-00000000-20200101T000000Z-1.snap");
+    let other = folder
+        .path()
+        .join("tribune-00000000-20200101T000000Z-1.snap");
     std::fs::write(&other, "of another cluster").unwrap();
-    let config = format!("backup {{ directory = {:?} interval = \"1s\" keep = 2 }}", folder.path());
+    let config = format!(
+        "backup {{ directory = {:?} interval = \"1s\" keep = 2 }}",
+        folder.path()
+    );
     let mut cluster = Cluster::start(&config);
     let files = || {
-        let paths = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+        let paths = std::fs::read_dir(&folder)
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
         paths.filter(|path| *path != other).collect::<Vec<_>>()
     };
     wait_until_equal("two backups", &2, || Ok(files().len())).unwrap();
@@ -56,7 +83,10 @@ fn the_next_leader_goes_on_with_backups_and_keeps_their_number() {
     let first = files();
     let replaced = wait_until("two later backups", || {
         let now = files();
-        anyhow::ensure!(now.len() == 2 && now.iter().all(|file| !first.contains(file)), "{now:?}");
+        anyhow::ensure!(
+            now.len() == 2 && now.iter().all(|file| !first.contains(file)),
+            "{now:?}"
+        );
         Ok(())
     });
     replaced.unwrap();

@@ -23,7 +23,13 @@ impl Reader {
         let mut config = Config::default();
         (config.address, config.token) = (http.to_string(), Some(Token::new(token)));
         let feed = Feed::new(&Client::new(config).expect("a client"), topics);
-        Reader(Builder::new_current_thread().enable_all().build().expect("a runtime"), feed)
+        Reader(
+            Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .expect("a runtime"),
+            feed,
+        )
     }
 
     pub fn with(self, change: impl FnOnce(Feed) -> Feed) -> Reader {
@@ -41,14 +47,18 @@ impl Reader {
                 }
             }
         };
-        self.0.block_on(async { tokio::time::timeout(WAIT_MAX, next).await }).expect("an event")
+        self.0
+            .block_on(async { tokio::time::timeout(WAIT_MAX, next).await })
+            .expect("an event")
     }
 
     /// So many events in few words.
     pub fn next(&mut self, count: usize) -> String {
         let words = |(name, data): (String, Value)| {
             let sign = if data["Deleted"] == true { "-" } else { "" };
-            let detail = [&data["Name"], &data["Reason"]].into_iter().find(|it| !it.is_null());
+            let detail = [&data["Name"], &data["Reason"]]
+                .into_iter()
+                .find(|it| !it.is_null());
             let detail = detail.map(|it| format!(" {sign}{}", it.to_string().trim_matches('"')));
             name + &detail.unwrap_or_default()
         };
@@ -65,7 +75,10 @@ pub fn instance(service: &str, last: u8) -> Value {
 
 fn register(agent: &Agent, service: &str, last: u8) {
     let body = instance(service, last).to_string();
-    wait_until("a write", || agent.put("/v1/catalog/register", &body).map(drop)).expect("in time");
+    wait_until("a write", || {
+        agent.put("/v1/catalog/register", &body).map(drop)
+    })
+    .expect("in time");
 }
 
 fn get(agent: &Agent, path: &str) -> Answer {
@@ -85,30 +98,51 @@ fn a_reader_gets_each_change_once_while_servers_are_killed() {
         // A server that has just started has no journal.
         if name == "reset" {
             assert_eq!(data["Reason"], "too-old");
-            assert!(reader.next(usize::from(round) + 2).ends_with(&format!("web{round}, ready")));
+            assert!(
+                reader
+                    .next(usize::from(round) + 2)
+                    .ends_with(&format!("web{round}, ready"))
+            );
         } else {
-            assert_eq!(data["After"]["Service"]["ID"], format!("web{round}"), "{name}");
+            assert_eq!(
+                data["After"]["Service"]["ID"],
+                format!("web{round}"),
+                "{name}"
+            );
         }
         clients.cluster.wait_for_all();
     }
     let set = |key| json!({ "KV": { "Verb": "set", "Key": key, "Value": "MQ==" } });
     clients.agents[0]
-        .put("/v1/txn", &json!([set("a/1"), set("b"), set("a/2")]).to_string())
+        .put(
+            "/v1/txn",
+            &json!([set("a/1"), set("b"), set("a/2")]).to_string(),
+        )
         .expect("done");
     assert_eq!(reader.event().1["More"], true);
     for server in &clients.cluster.agents {
         let other = Reader::new(server.http, "", &["kv:a/"]);
-        assert_eq!(other.with(|feed| feed.after(reader.1.last_id())).next(1), "key a/2");
+        assert_eq!(
+            other.with(|feed| feed.after(reader.1.last_id())).next(1),
+            "key a/2"
+        );
     }
     assert_eq!(reader.next(1), "key a/2");
 
     let filtered = Reader::new(clients.agents[0].http, "", &["services"]);
-    let mut filtered =
-        filtered.with(|it| it.option("filter", "Service.Port == 2").option("values", "both"));
-    assert_eq!(filtered.next(4), "reset start, instance other2, instance web2, ready");
+    let mut filtered = filtered.with(|it| {
+        it.option("filter", "Service.Port == 2")
+            .option("values", "both")
+    });
+    assert_eq!(
+        filtered.next(4),
+        "reset start, instance other2, instance web2, ready"
+    );
     let mut moved = instance("web", 2);
     moved["Service"]["Port"] = 3.into();
-    clients.agents[0].put("/v1/catalog/register", &moved.to_string()).expect("done");
+    clients.agents[0]
+        .put("/v1/catalog/register", &moved.to_string())
+        .expect("done");
     let (_, change) = filtered.event();
     assert_eq!(
         (&change["Deleted"], &change["Before"]["Service"]["Port"]),
@@ -122,9 +156,13 @@ fn a_reader_that_does_not_read_is_reset() {
     let mut reader = Reader::new(agent.http, "", &["kv:"]);
     assert_eq!(reader.next(2), "reset start, ready");
     for round in 0..120 {
-        agent.put("/v1/kv/large", &format!("{round}{}", "v".repeat(500_000))).expect("written");
+        agent
+            .put("/v1/kv/large", &format!("{round}{}", "v".repeat(500_000)))
+            .expect("written");
     }
-    let before_reset = (0..120).take_while(|_| reader.next(1) != "reset too-old").count();
+    let before_reset = (0..120)
+        .take_while(|_| reader.next(1) != "reset too-old")
+        .count();
     assert!(before_reset < 120);
     assert_eq!(reader.next(2), "key large, ready");
 }
@@ -136,7 +174,10 @@ fn a_reader_with_a_later_position_keeps_no_change_from_others() {
     while other.event().0 != "ready" {}
     let id = format!("999999{}", other.1.last_id());
     let mut ahead = Reader::new(agent.http, "", &["kv:"]).with(|feed| feed.after(id));
-    assert_eq!(ahead.0.block_on(ahead.1.next_json()).expect("an event").0, "bookmark");
+    assert_eq!(
+        ahead.0.block_on(ahead.1.next_json()).expect("an event").0,
+        "bookmark"
+    );
     let mut reader = Reader::new(agent.http, "", &["kv:"]);
     assert_eq!(reader.next(2), "reset start, ready");
     agent.put("/v1/kv/a", "1").expect("written");
@@ -149,15 +190,30 @@ fn a_view_shows_own_writes_and_outlasts_servers_and_a_restart() {
     let (agent, path) = (&clients.agents[0], "/v1/health/service/web?stale");
     for round in 1..=30 {
         register(agent, "web", round);
-        agent.put("/v1/kv/key", &round.to_string()).expect("written");
+        agent
+            .put("/v1/kv/key", &round.to_string())
+            .expect("written");
         let (own, of_leader) = (get(agent, path), get(agent, "/v1/health/service/web"));
-        assert_eq!((own.text(), own.index()), (of_leader.text(), of_leader.index()));
-        assert_eq!(agent.get("/v1/kv/key?stale&raw").expect("read"), round.to_string());
+        assert_eq!(
+            (own.text(), own.index()),
+            (of_leader.text(), of_leader.index())
+        );
+        assert_eq!(
+            agent.get("/v1/kv/key?stale&raw").expect("read"),
+            round.to_string()
+        );
     }
     let waiting =
         crate::agent::shutdown::ask(agent, &format!("{path}&index={}", get(agent, path).index()));
     register(&clients.cluster.agents[0], "web", 31);
-    assert!(waiting.join().expect("it ends").expect("an answer").text().contains("web31"));
+    assert!(
+        waiting
+            .join()
+            .expect("it ends")
+            .expect("an answer")
+            .text()
+            .contains("web31")
+    );
 
     // Only the view has this instance: nobody has read it.
     register(agent, "web", 32);
@@ -167,19 +223,38 @@ fn a_view_shows_own_writes_and_outlasts_servers_and_a_restart() {
     assert_eq!(agent.get("/v1/kv/key?cached&raw").expect("read"), "30");
     stop(clients.agents.remove(0));
     let file = clients.data_of(0).join("views.bin");
-    assert_eq!(file.metadata().expect("saved").permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        file.metadata().expect("saved").permissions().mode() & 0o777,
+        0o600
+    );
     // No server returns, so two of the requests below wait for this whole time.
-    let impatient =
-        clients.commands[0].clone().config(r#"performance { rpc_hold_timeout = "1s" }"#);
+    let impatient = clients.commands[0]
+        .clone()
+        .config(r#"performance { rpc_hold_timeout = "1s" }"#);
     let mut again = impatient.spawn().expect("it starts");
     wait_until("its API", || {
-        again.process.check_running().and(again.get("/v1/agent/self")).map(drop)
+        again
+            .process
+            .check_running()
+            .and(again.get("/v1/agent/self"))
+            .map(drop)
     })
     .expect("in time");
-    let old = get(&again, "/v1/health/service/web?cached&filter=Service.Port==32");
+    let old = get(
+        &again,
+        "/v1/health/service/web?cached&filter=Service.Port==32",
+    );
     assert!(old.text().contains("web32") && old.header("X-Consul-LastContact") != Some("0"));
-    assert!(!resolve(clients.commands[0].dns(), "web.service.consul").expect("found").is_empty());
-    assert_eq!(get(&again, "/v1/kv/key?stale").status, 500, "keys stay in memory");
+    assert!(
+        !resolve(clients.commands[0].dns(), "web.service.consul")
+            .expect("found")
+            .is_empty()
+    );
+    assert_eq!(
+        get(&again, "/v1/kv/key?stale").status,
+        500,
+        "keys stay in memory"
+    );
     let unknown = get(&again, "/v1/health/service/db?stale").text();
     assert!(
         unknown.contains("No cluster leader") && unknown.contains("keeper = true"),
@@ -210,7 +285,9 @@ fn without_servers_an_agent_gets_a_service_that_it_never_asked_for_from_keepers(
     }
     clients.restart();
     let services = ["web", "db", "cache", "mail"];
-    (1..).zip(services).for_each(|(last, service)| register(&clients.agents[0], service, last));
+    (1..)
+        .zip(services)
+        .for_each(|(last, service)| register(&clients.agents[0], service, last));
     for agent in &clients.agents {
         let members = || Ok(agent.get("/v1/agent/members")?.matches("\"Addr\"").count());
         wait_until_equal("the pool", &9, members).expect("in time");
@@ -230,19 +307,36 @@ fn without_servers_an_agent_gets_a_service_that_it_never_asked_for_from_keepers(
     clients.cluster.agents.clear();
     clients.agents.remove(0).process.kill();
     for (last, service) in (1..).zip(services) {
-        let found = resolve(clients.commands[4].dns(), &format!("{service}.service.consul"));
+        let found = resolve(
+            clients.commands[4].dns(),
+            &format!("{service}.service.consul"),
+        );
         assert_eq!(found.expect(service), [Ipv4Addr::new(10, 0, 0, last)]);
-        let answer = get(&clients.agents[4], &format!("/v1/health/service/{service}?stale"));
-        assert!(answer.text().contains(&format!("{service}{last}")), "{}", answer.text());
+        let answer = get(
+            &clients.agents[4],
+            &format!("/v1/health/service/{service}?stale"),
+        );
+        assert!(
+            answer.text().contains(&format!("{service}{last}")),
+            "{}",
+            answer.text()
+        );
         assert_eq!(answer.header("X-Consul-KnownLeader"), Some("false"));
         assert_ne!(answer.header("X-Consul-LastContact"), Some("0"));
     }
-    assert_eq!(get(&clients.agents[4], "/v1/health/service/none?stale").status, 500);
+    assert_eq!(
+        get(&clients.agents[4], "/v1/health/service/none?stale").status,
+        500
+    );
 
     // It leaves the pool, and then knows only the addresses of the servers.
     stop(clients.agents.remove(2));
     let again = clients.commands[3].spawn().expect("it starts");
-    let found = || Ok(again.get("/v1/health/service/mail?cached")?.contains("mail4"));
+    let found = || {
+        Ok(again
+            .get("/v1/health/service/mail?cached")?
+            .contains("mail4"))
+    };
     wait_until_equal("after a restart", &true, found).expect("in time");
 }
 
@@ -270,11 +364,17 @@ fn views_and_readers_follow_a_server_that_starts_from_an_older_disk() {
         register(&server, "web", 2);
         let last_bytes = || {
             let addresses = resolve(dns, "web.service.consul")?;
-            Ok(addresses.iter().map(|address| address.octets()[3]).collect::<BTreeSet<u8>>())
+            Ok(addresses
+                .iter()
+                .map(|address| address.octets()[3])
+                .collect::<BTreeSet<u8>>())
         };
         wait_until_equal("the view", &BTreeSet::from([1, 2]), last_bytes).expect("in time");
         let mut reader = Reader::new(client.http, "", &["service:web"]);
-        assert_eq!(reader.next(4), "reset start, instance web1, instance web2, ready");
+        assert_eq!(
+            reader.next(4),
+            "reset start, instance web1, instance web2, ready"
+        );
 
         client.process.pause().expect("stopped");
         stop(server);

@@ -47,7 +47,12 @@ impl Clients {
                 .config("limits { http_max_conns_per_client = 10000 }")
         };
         let commands = (1..=count).map(client).collect();
-        Clients { cluster, commands, agents: Vec::new(), data }
+        Clients {
+            cluster,
+            commands,
+            agents: Vec::new(),
+            data,
+        }
     }
 
     /// Kills all client agents, starts them at the same time, and waits until they are ready.
@@ -55,7 +60,9 @@ impl Clients {
         self.agents.clear();
         let spawn = |command: &AgentCommand| command.spawn().expect("it starts");
         self.agents.extend(self.commands.iter().map(spawn));
-        self.agents.iter_mut().for_each(|agent| agent.wait_until_ready().expect("ready"));
+        self.agents
+            .iter_mut()
+            .for_each(|agent| agent.wait_until_ready().expect("ready"));
     }
 
     pub fn data_of(&self, agent: usize) -> std::path::PathBuf {
@@ -67,7 +74,9 @@ impl Clients {
         let mut position = None;
         let logged = wait_until("it is connected", || {
             let log = self.agents[agent].process.log();
-            let latest = log.lines().rfind(|line| line.contains("connected to a server"));
+            let latest = log
+                .lines()
+                .rfind(|line| line.contains("connected to a server"));
             let latest = latest.unwrap_or_default();
             let uses = |it: &AgentCommand| latest.contains(&format!("address={}", it.rpc()));
             position = self.cluster.commands.iter().position(uses);
@@ -94,7 +103,9 @@ pub fn resolve(server: SocketAddr, name: &str) -> anyhow::Result<Vec<Ipv4Addr>> 
     let length = uninterrupted(|| socket.recv(&mut answer))?;
     anyhow::ensure!(answer[3] & 15 == 0, "status {}", answer[3] & 15);
     // Each record has a pointer to the name, its type, class and TTL, and ends with the address.
-    let records = answer[question.len()..length].chunks_exact(16).take(usize::from(answer[7]));
+    let records = answer[question.len()..length]
+        .chunks_exact(16)
+        .take(usize::from(answer[7]));
     Ok(records
         .map(|record| Ipv4Addr::new(record[12], record[13], record[14], record[15]))
         .collect())
@@ -133,8 +144,12 @@ fn an_idle_client_agent_names_a_new_leader_as_soon_as_its_server_does() {
     // An agent that has just started is not idle yet, and learns of the first changes from answers.
     let mut leader = clients.cluster.leader(&[0, 1, 2]);
     for _ in 0..8 {
-        let next = (0..3).find(|server| ![own, leader].contains(server)).expect("a third server");
-        let about = servers[next].get("/v1/agent/self").expect("its description");
+        let next = (0..3)
+            .find(|server| ![own, leader].contains(server))
+            .expect("a third server");
+        let about = servers[next]
+            .get("/v1/agent/self")
+            .expect("its description");
         let about: serde_json::Value = serde_json::from_str(&about).expect("JSON");
         let id = about["Config"]["NodeID"].as_str().expect("an id");
         let path = format!("/v1/operator/raft/transfer-leader?id={id}");
@@ -143,7 +158,10 @@ fn an_idle_client_agent_names_a_new_leader_as_soon_as_its_server_does() {
         leader = await_other(leader);
         await_named();
     }
-    servers[leader].process.signal(Signal::KILL).expect("killed");
+    servers[leader]
+        .process
+        .signal(Signal::KILL)
+        .expect("killed");
     await_other(leader);
     await_named();
     // A busy machine may delay single ones. With questions alone, nearly all would be late.
@@ -154,8 +172,11 @@ fn an_idle_client_agent_names_a_new_leader_as_soon_as_its_server_does() {
 #[test]
 fn a_service_of_one_client_agent_is_found_at_another() {
     let mut clients = Clients::start(2);
-    let [one, two] = &clients.agents[..] else { panic!("two agents") };
-    one.put("/v1/agent/service/register", WEB).expect("registered");
+    let [one, two] = &clients.agents[..] else {
+        panic!("two agents")
+    };
+    one.put("/v1/agent/service/register", WEB)
+        .expect("registered");
     let found = wait_until("the leader has registered the node", || {
         let found = two.get("/v1/health/service/web?passing")?;
         anyhow::ensure!(found.contains(r#""Node":"client1""#) && found.contains("serfHealth"));
@@ -174,11 +195,19 @@ fn a_service_of_one_client_agent_is_found_at_another() {
 
     clients.agents.remove(0).process.kill();
     let again = clients.commands[0].start().expect("it starts");
-    assert!(again.get("/v1/agent/services").expect("an answer").contains("web"));
+    assert!(
+        again
+            .get("/v1/agent/services")
+            .expect("an answer")
+            .contains("web")
+    );
     stop(again);
     let left = wait_until("the leader has deregistered the node", || {
         let nodes = clients.agents[0].get("/v1/catalog/nodes")?;
-        anyhow::ensure!(!nodes.contains("client1") && nodes.contains("client2"), "{nodes}");
+        anyhow::ensure!(
+            !nodes.contains("client1") && nodes.contains("client2"),
+            "{nodes}"
+        );
         Ok(())
     });
     left.expect("in time");
@@ -187,10 +216,21 @@ fn a_service_of_one_client_agent_is_found_at_another() {
 #[test]
 fn the_services_of_a_killed_client_agent_are_soon_found_nowhere() {
     let mut clients = Clients::start(2);
-    clients.agents[0].put("/v1/agent/service/register", WEB).expect("registered");
+    clients.agents[0]
+        .put("/v1/agent/service/register", WEB)
+        .expect("registered");
     let killed = clients.agents.remove(0);
-    let agents: Vec<&Agent> = clients.cluster.agents.iter().chain(&clients.agents).collect();
-    let commands = clients.cluster.commands.iter().chain(&clients.commands[1..]);
+    let agents: Vec<&Agent> = clients
+        .cluster
+        .agents
+        .iter()
+        .chain(&clients.agents)
+        .collect();
+    let commands = clients
+        .cluster
+        .commands
+        .iter()
+        .chain(&clients.commands[1..]);
     let dns: Vec<SocketAddr> = commands.map(AgentCommand::dns).collect();
     let wait_for = |instances: usize| {
         for (agent, dns) in agents.iter().zip(&dns) {
@@ -209,7 +249,11 @@ fn the_services_of_a_killed_client_agent_are_soon_found_nowhere() {
     let killed_at = Instant::now();
     wait_for(0);
     println!("found nowhere {:?} after the kill", killed_at.elapsed());
-    assert!(killed_at.elapsed() < GONE_WITHIN, "{:?}", killed_at.elapsed());
+    assert!(
+        killed_at.elapsed() < GONE_WITHIN,
+        "{:?}",
+        killed_at.elapsed()
+    );
     let members = agents[0].get("/v1/agent/members").expect("an answer");
     assert!(members.contains(r#""Name":"client1""#), "{members}");
 }
@@ -257,13 +301,19 @@ fn a_stale_read_does_not_wait_for_silent_servers() {
 #[test]
 fn a_second_agent_with_the_same_name_does_not_remove_the_services_of_the_first() {
     let clients = Clients::start(1);
-    clients.agents[0].put("/v1/agent/service/register", WEB).expect("registered");
+    clients.agents[0]
+        .put("/v1/agent/service/register", WEB)
+        .expect("registered");
     let (servers, data) = (&clients.cluster.commands, temp_dir());
     let second = AgentCommand::client(program_path(), "client1", data.path(), servers);
     let mut second = second.spawn().expect("it starts");
-    let warned = second.process.wait_for_log("another agent has the same node name");
+    let warned = second
+        .process
+        .wait_for_log("another agent has the same node name");
     warned.expect("it says why its services are missing");
-    let services = clients.agents[0].get("/v1/catalog/services").expect("an answer");
+    let services = clients.agents[0]
+        .get("/v1/catalog/services")
+        .expect("an answer");
     assert!(services.contains("web"), "{services}");
 }
 
@@ -281,7 +331,9 @@ fn waiting_queries_and_dns_go_on_when_the_server_of_their_agent_is_killed() {
         }
     };
     write("1");
-    agent.put("/v1/agent/service/register", WEB).expect("registered");
+    agent
+        .put("/v1/agent/service/register", WEB)
+        .expect("registered");
     let resolve_web = || resolve(clients.commands[0].dns(), "web.service.consul");
     let web = resolve_web().expect("an answer");
     assert_eq!(web, [Ipv4Addr::new(10, 0, 0, 8)]);
@@ -289,7 +341,10 @@ fn waiting_queries_and_dns_go_on_when_the_server_of_their_agent_is_killed() {
     // Many connections at the same moment would have to wait for each other.
     let begin = |query: u64| {
         let mut client = agent.connect().expect("a connection");
-        let index = client.send("GET", &key(query), b"").expect("an answer").index();
+        let index = client
+            .send("GET", &key(query), b"")
+            .expect("an answer")
+            .index();
         (query, client, index)
     };
     let wait = |(query, mut client, index): (u64, Connection, u64)| {
@@ -302,7 +357,9 @@ fn waiting_queries_and_dns_go_on_when_the_server_of_their_agent_is_killed() {
     std::thread::scope(|scope| {
         let stopper = StopOnDrop(&stop);
         let queries = (0..waiting).map(begin);
-        let threads: Vec<_> = queries.map(|query| scope.spawn(move || wait(query))).collect();
+        let threads: Vec<_> = queries
+            .map(|query| scope.spawn(move || wait(query)))
+            .collect();
         let seen = wait_until("the queries wait at the server", || {
             let metrics = clients.cluster.agents[server].get("/v1/agent/metrics")?;
             let gauge = metrics.split("rpc.queries_blocking\",\"Value\":").nth(1);
@@ -319,8 +376,13 @@ fn waiting_queries_and_dns_go_on_when_the_server_of_their_agent_is_killed() {
         clients.cluster.agents.remove(server).process.kill();
         let killed_at = Instant::now();
         write("2");
-        threads.into_iter().for_each(|thread| thread.join().expect("an answer"));
-        println!("{waiting} queries had their answers {:?} after the kill", killed_at.elapsed());
+        threads
+            .into_iter()
+            .for_each(|thread| thread.join().expect("an answer"));
+        println!(
+            "{waiting} queries had their answers {:?} after the kill",
+            killed_at.elapsed()
+        );
         drop(stopper);
     });
     assert_ne!(clients.server_of(0, Some(server)), server);
@@ -330,36 +392,62 @@ fn waiting_queries_and_dns_go_on_when_the_server_of_their_agent_is_killed() {
 fn the_catalog_is_right_again_after_all_servers_were_gone() {
     let mut clients = Clients::start(1);
     let agent = &clients.agents[0];
-    agent.put("/v1/agent/service/register", WEB).expect("registered");
+    agent
+        .put("/v1/agent/service/register", WEB)
+        .expect("registered");
     agent.get("/v1/catalog/service/web").expect("an answer");
     let resolve_web = || resolve(clients.commands[0].dns(), "web.service.consul");
     let web = resolve_web().expect("an answer");
     assert_eq!(web, [Ipv4Addr::new(10, 0, 0, 8)]);
     clients.cluster.agents.clear();
     let stale = wait_until("an answer without servers", || {
-        let answer = agent.connect()?.send("GET", "/v1/catalog/service/web?stale", b"")?;
+        let answer = agent
+            .connect()?
+            .send("GET", "/v1/catalog/service/web?stale", b"")?;
         anyhow::ensure!(answer.header("X-Consul-Knownleader") == Some("false"));
         assert!(answer.text().contains("10.0.0.8"), "{}", answer.text());
         Ok(())
     });
     stale.expect("in time");
     assert_eq!(resolve_web().expect("an answer without servers"), web);
-    agent.put("/v1/agent/service/deregister/web", "").expect("it needs no server");
-    agent.put("/v1/agent/service/register", r#"{"Name": "late"}"#).expect("it needs no server");
-    assert!(agent.get("/v1/agent/services").expect("an answer").contains("late"));
-    let refused = agent.connect().expect("a connection").send("GET", "/v1/kv/first", b"");
+    agent
+        .put("/v1/agent/service/deregister/web", "")
+        .expect("it needs no server");
+    agent
+        .put("/v1/agent/service/register", r#"{"Name": "late"}"#)
+        .expect("it needs no server");
+    assert!(
+        agent
+            .get("/v1/agent/services")
+            .expect("an answer")
+            .contains("late")
+    );
+    let refused = agent
+        .connect()
+        .expect("a connection")
+        .send("GET", "/v1/kv/first", b"");
     let refused = refused.expect("an answer");
-    assert!(refused.text().starts_with("No cluster leader"), "{}", refused.text());
+    assert!(
+        refused.text().starts_with("No cluster leader"),
+        "{}",
+        refused.text()
+    );
     assert_eq!(refused.status, 500);
     let (_never, pause) = channel::<()>();
-    let _ =
-        pause.recv_timeout(Duration::from_secs(env_number("TRIBUNE_GONE_SECONDS", GONE_SECONDS)));
+    let _ = pause.recv_timeout(Duration::from_secs(env_number(
+        "TRIBUNE_GONE_SECONDS",
+        GONE_SECONDS,
+    )));
     let (servers, started) = (clients.cluster.commands.iter(), Instant::now());
-    clients.cluster.agents = servers.map(|server| server.spawn().expect("it starts")).collect();
+    clients.cluster.agents = servers
+        .map(|server| server.spawn().expect("it starts"))
+        .collect();
     clients.cluster.leader(&[0]);
     let has_leader = started.elapsed();
     let services = r#"{"consul":[],"late":[]}"#.to_owned();
-    let right = wait_until_equal("the services", &services, || agent.get("/v1/catalog/services"));
+    let right = wait_until_equal("the services", &services, || {
+        agent.get("/v1/catalog/services")
+    });
     right.expect("in time");
     let all = started.elapsed();
     println!("after the start of the servers: a leader {has_leader:?}, the right catalog {all:?}");

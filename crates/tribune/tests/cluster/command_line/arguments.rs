@@ -11,7 +11,9 @@ use tribune_command_line::dispatch::unreadable_argument;
 use super::{run, run_as};
 
 fn commands_with_flags() -> impl Iterator<Item = &'static Command> {
-    COMMANDS.iter().filter(|command| matches!(command.run, Run::Flags(_)))
+    COMMANDS
+        .iter()
+        .filter(|command| matches!(command.run, Run::Flags(_)))
 }
 
 /// As many words as the usage line allows, or one if it allows any number.
@@ -38,7 +40,11 @@ fn every_command_refuses_a_surplus_word_or_warns_of_it() {
             }
             WordRule::Tolerated(_) => {
                 let warnings = read(command, &words).unwrap().warnings;
-                assert_eq!(warnings, ["Warning: the argument \"stray\" is ignored"], "{name}");
+                assert_eq!(
+                    warnings,
+                    ["Warning: the argument \"stray\" is ignored"],
+                    "{name}"
+                );
             }
             WordRule::CountedByCommand => {
                 let flags = if name == "event" { "-name=deploy" } else { "" };
@@ -55,10 +61,15 @@ fn no_command_drops_a_flag_after_a_word_in_silence() {
     for command in commands_with_flags().filter(|command| command.word_rule != WordRule::Program) {
         for flag in command.all_flags() {
             let words = ["word".to_owned(), format!("-{}=1", flag.name)];
-            let Ok(line) = read(command, &words) else { continue };
+            let Ok(line) = read(command, &words) else {
+                continue;
+            };
             let is_read = line.flags.text(flag.name).is_some();
             let is_named = command.word_rule == WordRule::CountedByCommand
-                && line.warnings.iter().any(|warning| warning.contains(&words[1]));
+                && line
+                    .warnings
+                    .iter()
+                    .any(|warning| warning.contains(&words[1]));
             assert!(is_read || is_named, "{} -{}", command.name, flag.name);
         }
     }
@@ -71,7 +82,11 @@ fn the_flags_that_make_a_word_harmful_exist() {
             continue;
         };
         for name in names {
-            assert!(command.flags.iter().any(|flag| flag.name == *name), "{}", command.name);
+            assert!(
+                command.flags.iter().any(|flag| flag.name == *name),
+                "{}",
+                command.name
+            );
         }
     }
 }
@@ -87,7 +102,10 @@ fn a_word_that_would_change_the_effect_is_refused_before_any_request() {
         ("services register -name=web -tag a b", 1),
         ("lock -n jobs echo hi", 1),
         ("operator raft transfer-leader server-2", 1),
-        ("operator autopilot set-config -cleanup-dead-servers false", 1),
+        (
+            "operator autopilot set-config -cleanup-dead-servers false",
+            1,
+        ),
         ("join 127.0.0.1 -wan", 1),
         ("lock jobs -n=2 true", 1),
         // For these two, 1 is an answer.
@@ -96,7 +114,10 @@ fn a_word_that_would_change_the_effect_is_refused_before_any_request() {
     ] {
         let (code, output, errors) = run(line);
         assert_eq!((code, output.as_str()), (expected_code, ""), "{line}");
-        assert!(errors.contains("flag") && !errors.contains("dial tcp"), "{line}: {errors}");
+        assert!(
+            errors.contains("flag") && !errors.contains("dial tcp"),
+            "{line}: {errors}"
+        );
     }
 }
 
@@ -117,7 +138,11 @@ fn help_warns_of_a_surplus_word() {
     for line in ["help status", "kv help get", "help lock", "--help"] {
         let (code, output, _) = run_as("tribune", line);
         let warning = "Warning: the argument \"x\" is ignored\n".to_owned();
-        assert_eq!(run_as("tribune", &format!("{line} x")), (code, output, warning), "{line}");
+        assert_eq!(
+            run_as("tribune", &format!("{line} x")),
+            (code, output, warning),
+            "{line}"
+        );
     }
 }
 
@@ -131,6 +156,10 @@ fn bytes_that_are_not_utf8_are_used_exactly_or_refused() {
     ] {
         let words = line.split(|byte| *byte == b' ');
         let arguments: Vec<OsString> = words.map(|word| OsString::from_vec(word.into())).collect();
-        assert_eq!(unreadable_argument(&arguments).is_some(), is_refused, "{arguments:?}");
+        assert_eq!(
+            unreadable_argument(&arguments).is_some(),
+            is_refused,
+            "{arguments:?}"
+        );
     }
 }

@@ -24,14 +24,25 @@ fn read_number(text: &str) -> Result<Option<u64>, String> {
 
 #[test]
 fn every_notation_of_go_is_read() {
-    for line in ["-name=x -stale k", "--name x --stale=true k", "-stale -name x -- k"] {
+    for line in [
+        "-name=x -stale k",
+        "--name x --stale=true k",
+        "-stale -name x -- k",
+    ] {
         let parsed = read(line).unwrap();
-        assert_eq!((parsed.text("name"), parsed.bool("stale")), (Some("x"), true), "{line}");
+        assert_eq!(
+            (parsed.text("name"), parsed.bool("stale")),
+            (Some("x"), true),
+            "{line}"
+        );
         assert_eq!(parsed.words, ["k"], "{line}");
     }
     assert!(!read("-stale=0").unwrap().bool("stale"));
     assert_eq!(read("-tag a -tag=b").unwrap().list("tag"), ["a", "b"]);
-    assert_eq!(read("-meta k=v=w").unwrap().map("meta").next(), Some(("k", "v=w")));
+    assert_eq!(
+        read("-meta k=v=w").unwrap().map("meta").next(),
+        Some(("k", "v=w"))
+    );
     assert_eq!(read("-name=").unwrap().text("name"), Some(""));
 }
 
@@ -48,8 +59,16 @@ fn some_commands_take_flags_between_their_words() {
     let parsed = read("-name=a one -stale two -name b").unwrap();
     let parsed = parsed.with_later_flags(&flags).unwrap();
     assert_eq!(parsed.words, ["one", "two"]);
-    assert_eq!((parsed.text("name"), parsed.bool("stale")), (Some("b"), true));
-    assert!(read("one -nosuch").unwrap().with_later_flags(&flags).is_err());
+    assert_eq!(
+        (parsed.text("name"), parsed.bool("stale")),
+        (Some("b"), true)
+    );
+    assert!(
+        read("one -nosuch")
+            .unwrap()
+            .with_later_flags(&flags)
+            .is_err()
+    );
 }
 
 #[test]
@@ -57,15 +76,27 @@ fn errors_have_the_texts_of_go() {
     let check = |line: &str, text: &str| assert_eq!(read(line), Err(text.to_string()));
     check("-nosuch", "flag provided but not defined: -nosuch");
     check("--nosuch=1", "flag provided but not defined: -nosuch");
-    check("-flags=abc", "invalid value \"abc\" for flag -flags: parse error");
+    check(
+        "-flags=abc",
+        "invalid value \"abc\" for flag -flags: parse error",
+    );
     check(
         "-flags=99999999999999999999",
         "invalid value \"99999999999999999999\" for flag -flags: value out of range",
     );
-    check("-port=99999", "invalid value \"99999\" for flag -port: a port must be at most 65535");
-    check("-port=-1", "invalid value \"-1\" for flag -port: parse error");
+    check(
+        "-port=99999",
+        "invalid value \"99999\" for flag -port: a port must be at most 65535",
+    );
+    check(
+        "-port=-1",
+        "invalid value \"-1\" for flag -port: parse error",
+    );
     check("-flags", "flag needs an argument: -flags");
-    check("-stale=x", "invalid boolean value \"x\" for -stale: parse error");
+    check(
+        "-stale=x",
+        "invalid boolean value \"x\" for -stale: parse error",
+    );
     check("---name", "bad flag syntax: ---name");
     check("-=x", "bad flag syntax: -=x");
     let text = "invalid value \"nope\" for flag -meta: Missing \"=\" value in argument: nope";
@@ -74,7 +105,14 @@ fn errors_have_the_texts_of_go() {
 
 #[test]
 fn numbers_are_read_in_every_base() {
-    let cases = [("42", 42), ("0x2A", 42), ("0b11", 3), ("0o17", 15), ("017", 15), ("0", 0)];
+    let cases = [
+        ("42", 42),
+        ("0x2A", 42),
+        ("0b11", 3),
+        ("0o17", 15),
+        ("017", 15),
+        ("0", 0),
+    ];
     for (text, number) in cases {
         assert_eq!(read_number(text), Ok(Some(number)), "{text}");
     }

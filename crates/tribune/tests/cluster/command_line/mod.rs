@@ -60,7 +60,11 @@ fn run_at(program: &str, agent: String, line: &str) -> (u8, Stream, Stream) {
     let (out, err) = (Stream::default(), Stream::default());
     let variables = move |name: &str| (name == "CONSUL_HTTP_ADDR").then(|| agent.clone());
     let console = Console::for_test(out.clone(), err.clone(), Cursor::new(Vec::new()), variables);
-    (dispatch::run(&mut console.called(program), &words), out, err)
+    (
+        dispatch::run(&mut console.called(program), &words),
+        out,
+        err,
+    )
 }
 
 /// Runs a command line against an agent that gives this answer to every request.
@@ -115,13 +119,18 @@ fn output(line: &str, answer: &str) -> Vec<u8> {
 fn first_column(table: &[u8]) -> Vec<String> {
     let table = String::from_utf8(table.to_vec()).unwrap();
     let rows = table.lines().skip(1);
-    rows.map(|row| row.split(' ').next().unwrap().to_owned()).collect()
+    rows.map(|row| row.split(' ').next().unwrap().to_owned())
+        .collect()
 }
 
 /// A refusal whose errors begin with this line.
 fn check_refused(line: &str, code: u8, expected: &str) {
     let (found, out, err) = run(line);
-    assert_eq!((found, err.lines().next().unwrap_or("")), (code, expected), "{line}");
+    assert_eq!(
+        (found, err.lines().next().unwrap_or("")),
+        (code, expected),
+        "{line}"
+    );
     assert_eq!(out, "", "{line}");
 }
 
@@ -132,7 +141,10 @@ fn an_unknown_command_prints_the_usage_and_exits_with_127() {
         check_refused(line, 127, usage);
     }
     let (_, _, err) = run("wacth -type=key");
-    assert_eq!(err.lines().last(), Some("Unknown command \"wacth\"; did you mean \"watch\"?"));
+    assert_eq!(
+        err.lines().last(),
+        Some("Unknown command \"wacth\"; did you mean \"watch\"?")
+    );
     let (code, out, _) = run("--help");
     assert_eq!((code, out.lines().next().unwrap()), (0, usage));
 }
@@ -140,17 +152,28 @@ fn an_unknown_command_prints_the_usage_and_exits_with_127() {
 #[test]
 fn the_help_has_each_command_in_one_group_and_begins_with_three() {
     let listed = |help: &str| {
-        let rows = help.lines().filter_map(|line| line.strip_prefix("    ")?.split(' ').next());
+        let rows = help
+            .lines()
+            .filter_map(|line| line.strip_prefix("    ")?.split(' ').next());
         Vec::from_iter(rows.map(str::to_owned))
     };
     let (code, help, err) = run_as("tribune", "--help");
     assert_eq!((code, err.as_str()), (0, ""));
     let start = "Usage: tribune [--version] [--help] <command> [<args>]\n\nStart here:\n";
     assert!(help.starts_with(start), "{help}");
-    assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
-    assert_eq!(listed(help.split("\n\n").nth(1).unwrap()), ["demo", "agent", "status"]);
+    assert!(
+        help.lines().all(|line| line.chars().count() <= 80),
+        "{help}"
+    );
+    assert_eq!(
+        listed(help.split("\n\n").nth(1).unwrap()),
+        ["demo", "agent", "status"]
+    );
     let mut grouped = listed(&help);
-    assert_eq!(grouped, Vec::from_iter(GROUPS.iter().flat_map(|group| group.names).copied()));
+    assert_eq!(
+        grouped,
+        Vec::from_iter(GROUPS.iter().flat_map(|group| group.names).copied())
+    );
     assert_eq!(run_as("tribune", ""), (127, String::new(), help));
 
     // Scripts that call it `consul` get one sorted list.
@@ -165,22 +188,37 @@ fn further_hints_keep_the_exit_code_and_are_not_for_scripts_of_consul() {
     for (line, code, hint) in [
         ("lb route -search=a", 1, "\nDid you mean \"lb routes\"?\n"),
         ("keyring list", 1, "\nDid you mean \"keyring -list\"?\n"),
-        ("kv ls -help", 0, "\nUnknown subcommand \"ls\"; did you mean \"kv get -keys\"?\n"),
+        (
+            "kv ls -help",
+            0,
+            "\nUnknown subcommand \"ls\"; did you mean \"kv get -keys\"?\n",
+        ),
         ("kv get list", 1, ""),
         ("kv -help", 0, ""),
     ] {
         let (consul, tribune) = (run(line), run_as("tribune", line));
         assert_eq!((consul.0, tribune.0), (code, code), "{line}");
-        assert_eq!(tribune.2, consul.2.replace("consul ", "tribune ") + hint, "{line}");
+        assert_eq!(
+            tribune.2,
+            consul.2.replace("consul ", "tribune ") + hint,
+            "{line}"
+        );
     }
 }
 
 #[test]
 fn a_parent_shows_its_usage_and_exits_1() {
     check_refused("kv", 1, "Usage: consul kv <subcommand> [options] [args]");
-    check_refused("kv bogus", 1, "Usage: consul kv <subcommand> [options] [args]");
+    check_refused(
+        "kv bogus",
+        1,
+        "Usage: consul kv <subcommand> [options] [args]",
+    );
     let (_, _, err) = run("kv gett a");
-    assert_eq!(err.lines().last(), Some("Unknown subcommand \"gett\"; did you mean \"kv get\"?"));
+    assert_eq!(
+        err.lines().last(),
+        Some("Unknown subcommand \"gett\"; did you mean \"kv get\"?")
+    );
 }
 
 #[test]
@@ -188,14 +226,20 @@ fn help_is_a_word_too() {
     let (code, out, err) = run("help");
     assert_eq!((code, err.as_str()), (0, ""));
     assert_eq!(out, run("-help").1);
-    for (line, same) in
-        [("help kv get", "kv get -h"), ("kv help", "kv -h"), ("kv help get", "kv get -h")]
-    {
+    for (line, same) in [
+        ("help kv get", "kv get -h"),
+        ("kv help", "kv -h"),
+        ("kv help get", "kv get -h"),
+    ] {
         assert_eq!(run(line), run(same), "{line}");
     }
     assert_eq!(run("help wacth").0, 127);
     // Where a word is data, it is no wish for help.
-    check_refused("kv put help a b", 1, "Error! Too many arguments (expected 1 or 2, got 3)");
+    check_refused(
+        "kv put help a b",
+        1,
+        "Error! Too many arguments (expected 1 or 2, got 3)",
+    );
 }
 
 #[test]
@@ -204,20 +248,44 @@ fn the_last_line_is_the_error_with_a_suggestion() {
         assert_eq!(run(line).2.lines().last(), Some(last), "{line}");
     };
     check("get a", "Unknown command \"get\"; did you mean \"kv get\"?");
-    check("kv list", "Unknown subcommand \"list\"; did you mean \"kv get -keys\"?");
+    check(
+        "kv list",
+        "Unknown subcommand \"list\"; did you mean \"kv get -keys\"?",
+    );
     check("kv x", "Unknown subcommand \"x\"");
-    check("start", "Unknown command \"start\"; did you mean \"agent -dev\" or \"demo\"?");
-    check("kv register", "Unknown subcommand \"register\"; did you mean \"services register\"?");
+    check(
+        "start",
+        "Unknown command \"start\"; did you mean \"agent -dev\" or \"demo\"?",
+    );
+    check(
+        "kv register",
+        "Unknown subcommand \"register\"; did you mean \"services register\"?",
+    );
     let after = "write the options of a command after its name";
     check("-stale kv", &format!("Unknown option \"-stale\"; {after}"));
-    check("kv -stale get a", &format!("Unknown option \"-stale\"; {after}"));
+    check(
+        "kv -stale get a",
+        &format!("Unknown option \"-stale\"; {after}"),
+    );
     let unknown = "flag provided but not defined: ";
-    check("kv get -keyz a", &format!("{unknown}-keyz; did you mean -keys?"));
-    check("kv get --prefix a", &format!("{unknown}-prefix; did you mean -recurse?"));
-    check("agent -datadir=x", &format!("{unknown}-datadir; did you mean -data-dir?"));
+    check(
+        "kv get -keyz a",
+        &format!("{unknown}-keyz; did you mean -keys?"),
+    );
+    check(
+        "kv get --prefix a",
+        &format!("{unknown}-prefix; did you mean -recurse?"),
+    );
+    check(
+        "agent -datadir=x",
+        &format!("{unknown}-datadir; did you mean -data-dir?"),
+    );
     check("kv get -frobnicate a", &format!("{unknown}-frobnicate"));
     check("event", "Event name must be specified");
-    check("kv get a -stale", "\"-stale\" is not read as a flag: flags come first");
+    check(
+        "kv get a -stale",
+        "\"-stale\" is not read as a flag: flags come first",
+    );
 }
 
 #[test]
@@ -230,7 +298,10 @@ fn the_nodes_of_a_service_have_a_row_for_each_instance() {
 
 #[test]
 fn a_key_has_one_line_in_a_pipe() {
-    assert_eq!(output("kv get -keys a/", r#"["a/b\nc","a/d\te"]"#), b"a/b\\nc\na/d\te\n");
+    assert_eq!(
+        output("kv get -keys a/", r#"["a/b\nc","a/d\te"]"#),
+        b"a/b\\nc\na/d\te\n"
+    );
     let pairs = r#"[{"Key":"a/b\rc","Value":"MQ=="}]"#;
     assert_eq!(output("kv get -recurse a/", pairs), b"a/b\\rc:1\n");
 }
@@ -238,7 +309,11 @@ fn a_key_has_one_line_in_a_pipe() {
 #[test]
 fn members_are_found_by_a_part_of_their_status() {
     let members = r#"[{"Name":"a","Status":1},{"Name":"b","Status":4},{"Name":"c","Status":3}]"#;
-    for (status, expected) in [("liv", vec!["a"]), ("le", vec!["b", "c"]), ("^left$", vec!["c"])] {
+    for (status, expected) in [
+        ("liv", vec!["a"]),
+        ("le", vec!["b", "c"]),
+        ("^left$", vec!["c"]),
+    ] {
         let table = output(&format!("members -status={status}"), members);
         assert_eq!(first_column(&table), expected, "{status}");
     }
@@ -260,7 +335,10 @@ fn flags_without_an_effect_are_refused() {
     let cas = "Error! Missing -cas (required with -modify-index)";
     none("kv put -modify-index=5 a 1", cas);
     none("kv delete -modify-index=5 a", cas);
-    none("kv put -session=s a 1", "Error! Missing -acquire or -release (required with -session)");
+    none(
+        "kv put -session=s a 1",
+        "Error! Missing -acquire or -release (required with -session)",
+    );
     none(
         "services register -name=a -port=99999",
         "invalid value \"99999\" for flag -port: a port must be at most 65535",
@@ -278,7 +356,10 @@ fn no_text_from_outside_commands_a_terminal() {
     json(&mut console, &["\u{9b}2J"]);
     console.error("\u{1b}[2J");
     let shown = "\\u{1b}[2Jall\\npassing";
-    assert_eq!(out.text(), format!("{shown}\n{shown}  b\n[\n    \"\\u009b2J\"\n]\n"));
+    assert_eq!(
+        out.text(),
+        format!("{shown}\n{shown}  b\n[\n    \"\\u009b2J\"\n]\n")
+    );
     assert_eq!(err.text(), "\\u{1b}[2J\n");
 }
 
@@ -290,7 +371,10 @@ fn a_name_in_an_error_stays_on_its_line() {
     assert_eq!(dispatch::run(&mut console, &words), 1);
     console.error("b\nSuccess!");
     let errors = err.text();
-    assert!(errors.ends_with(" /a\\nSuccess!\nb\\nSuccess!\n"), "{errors}");
+    assert!(
+        errors.ends_with(" /a\\nSuccess!\nb\\nSuccess!\n"),
+        "{errors}"
+    );
 }
 
 #[test]
@@ -300,16 +384,25 @@ fn text_from_the_agent_forges_no_line_but_rules_keep_theirs() {
         ("acl token read -self", token),
         ("acl token list", &format!("[{token}]")),
         ("acl role list", r#"[{"Name":"@","Description":"@"}]"#),
-        ("acl binding-rule list", r#"[{"ID":"1","Selector":"@","BindVars":{"name":"@"}}]"#),
+        (
+            "acl binding-rule list",
+            r#"[{"ID":"1","Selector":"@","BindVars":{"name":"@"}}]"#,
+        ),
         ("acl explain key read a", r#"{"Allow":true,"Reason":"@"}"#),
         ("catalog services -tags", r#"{"@":["@"]}"#),
         ("members -detailed", r#"[{"Name":"@","Tags":{"@":"@"}}]"#),
     ] {
         let shown = String::from_utf8(output(line, &answer.replace('@', r"a\nforged"))).unwrap();
         assert!(shown.contains(r"a\nforged"), "{line}: {shown}");
-        assert!(!shown.replace(r"a\nforged", "").contains("forged"), "{line}: {shown}");
+        assert!(
+            !shown.replace(r"a\nforged", "").contains("forged"),
+            "{line}: {shown}"
+        );
     }
-    let policy = output("acl policy read -name=a", r#"{"Rules":"acl = 1\n\tkey = 2"}"#);
+    let policy = output(
+        "acl policy read -name=a",
+        r#"{"Rules":"acl = 1\n\tkey = 2"}"#,
+    );
     assert!(policy.ends_with(b"Rules:\nacl = 1\n\tkey = 2\n"));
 }
 
@@ -327,7 +420,10 @@ fn missing_commands_of_consul_print_one_line() {
 #[test]
 fn unsupported_commands_do_not_exist() {
     for name in MISSING {
-        assert!(COMMANDS.iter().all(|command| command.name != *name), "{name}");
+        assert!(
+            COMMANDS.iter().all(|command| command.name != *name),
+            "{name}"
+        );
     }
 }
 
@@ -336,7 +432,10 @@ fn unsupported_commands_do_not_exist() {
 fn errors_have_the_recorded_texts() {
     let none = |line, text| check_refused(line, 1, text);
     none("kv put", "Error! Missing KEY argument");
-    none("kv put a b c", "Error! Too many arguments (expected 1 or 2, got 3)");
+    none(
+        "kv put a b c",
+        "Error! Too many arguments (expected 1 or 2, got 3)",
+    );
     none(
         "kv put a @nosuch.txt",
         "Error! Failed to read file: open nosuch.txt: no such file or directory",
@@ -353,27 +452,48 @@ fn errors_have_the_recorded_texts() {
         "kv put /lead 1",
         "Error! Failed writing data: Invalid key. Key must not begin with a '/': /lead",
     );
-    none("kv put -flags=abc x 1", "invalid value \"abc\" for flag -flags: parse error");
+    none(
+        "kv put -flags=abc x 1",
+        "invalid value \"abc\" for flag -flags: parse error",
+    );
     none("kv get", "Error! Missing KEY argument");
     none("kv get a b", "Too many arguments (expected 1, got 2)");
-    none("kv get -nosuch web/port", "flag provided but not defined: -nosuch");
-    none("kv export -format=pretty web/port", "flag provided but not defined: -format");
+    none(
+        "kv get -nosuch web/port",
+        "flag provided but not defined: -nosuch",
+    );
+    none(
+        "kv export -format=pretty web/port",
+        "flag provided but not defined: -format",
+    );
     none(
         "kv import @nosuch.json",
         "Error! Failed to read file: open nosuch.json: no such file or directory",
     );
-    none("kv import -", "Cannot unmarshal data: unexpected end of JSON input");
+    none(
+        "kv import -",
+        "Cannot unmarshal data: unexpected end of JSON input",
+    );
     none("kv import", "Error! Missing DATA argument");
     none("kv delete", "Error! Missing KEY argument");
     none(
         "kv delete -cas web/host",
         "Cannot delete a key that does not exist. Provide a -modify-index greater than than 0.",
     );
-    none("kv delete -recurse -cas -modify-index=1 web", "Cannot specify both -cas and -recurse!");
+    none(
+        "kv delete -recurse -cas -modify-index=1 web",
+        "Cannot specify both -cas and -recurse!",
+    );
     none("event", "Event name must be specified");
-    none("event -name=x -tag=t", "Cannot provide tag filter without service filter.");
+    none(
+        "event -name=x -tag=t",
+        "Cannot provide tag filter without service filter.",
+    );
     none("event -name=x a b", "Too many command line arguments.");
-    none("services register", "Service registration requires at least one argument or flags.");
+    none(
+        "services register",
+        "Service registration requires at least one argument or flags.",
+    );
     none(
         "services register -name=a a.hcl",
         "Service registration requires arguments or -id, not both.",
@@ -382,33 +502,67 @@ fn errors_have_the_recorded_texts() {
         "services register -name=flag -meta nope",
         "invalid value \"nope\" for flag -meta: Missing \"=\" value in argument: nope",
     );
-    none("services deregister", "Service deregistration requires at least one argument or -id.");
+    none(
+        "services deregister",
+        "Service deregistration requires at least one argument or -id.",
+    );
     none(
         "services deregister -id=a b.hcl",
         "Service deregistration requires arguments or -id, not both.",
     );
-    none("maint -enable -disable", "Only one of -enable or -disable may be provided");
-    none("maint -disable -reason=x", "Reason may only be provided with -enable");
+    none(
+        "maint -enable -disable",
+        "Only one of -enable or -disable may be provided",
+    );
+    none(
+        "maint -disable -reason=x",
+        "Reason may only be provided with -enable",
+    );
     none("watch", "Watch type must be specified");
     none("watch -type=bogus", "Unsupported watch type: bogus");
-    none("watch -type=service", "Must specify a single service to watch");
+    none(
+        "watch -type=service",
+        "Must specify a single service to watch",
+    );
     none("join", "At least one address to join must be specified.");
-    none("force-leave", "A single node name must be specified to force leave.");
+    none(
+        "force-leave",
+        "A single node name must be specified to force leave.",
+    );
     none("rtt", "One or two node names must be specified");
     none("version -format=bogus", "Unknown format: bogus");
-    none("validate", "Must specify at least one config file or directory");
+    none(
+        "validate",
+        "Must specify at least one config file or directory",
+    );
 }
 
 #[test]
 fn an_agent_that_is_not_there_is_named() {
     let refused = "127.0.0.1:1: connect: connection refused";
     let url = "\"http://127.0.0.1:1/v1/agent";
-    check_refused("reload", 1, &format!("Error reloading: Put {url}/reload\": dial tcp {refused}"));
-    check_refused("leave", 1, &format!("Error leaving: Put {url}/leave\": dial tcp {refused}"));
+    check_refused(
+        "reload",
+        1,
+        &format!("Error reloading: Put {url}/reload\": dial tcp {refused}"),
+    );
+    check_refused(
+        "leave",
+        1,
+        &format!("Error leaving: Put {url}/leave\": dial tcp {refused}"),
+    );
     let monitor = format!("{url}/monitor?loglevel=INFO\": dial tcp {refused}");
-    check_refused("monitor", 1, &format!("Error starting monitor: Get {monitor}"));
+    check_refused(
+        "monitor",
+        1,
+        &format!("Error starting monitor: Get {monitor}"),
+    );
     let leader = format!("\"http://127.0.0.1:1/v1/status/leader\": dial tcp {refused}");
-    check_refused("watch -type=services", 1, &format!("Error querying Consul agent: Get {leader}"));
+    check_refused(
+        "watch -type=services",
+        1,
+        &format!("Error querying Consul agent: Get {leader}"),
+    );
     let expected =
         format!("Error retrieving members: Get {url}/members?segment=_all\": dial tcp {refused}");
     check_refused("members", 1, &expected);
@@ -422,7 +576,10 @@ fn configuration_is_checked_without_an_agent() {
     let name = path.display();
     let valid = (0, "Configuration is valid!\n".to_string(), String::new());
     assert_eq!(run(&format!("validate {name}")), valid);
-    assert_eq!(run(&format!("validate -quiet {name}")), (0, String::new(), String::new()));
+    assert_eq!(
+        run(&format!("validate -quiet {name}")),
+        (0, String::new(), String::new())
+    );
     std::fs::write(&path, "data_dir = \"data\n").unwrap();
     let refused = format!(
         "Config validation failed: failed to parse {name}: At 1:17: literal not terminated"
@@ -459,7 +616,10 @@ fn an_empty_import_is_fine() {
 #[test]
 fn leave_with_arguments_prints_its_help() {
     let (code, out, err) = run("leave extra");
-    assert_eq!((code, err.as_str()), (1, "Error found unexpected args: [extra]\n"));
+    assert_eq!(
+        (code, err.as_str()),
+        (1, "Error found unexpected args: [extra]\n")
+    );
     assert!(out.starts_with("Usage: consul leave [options]\n"));
 }
 
@@ -472,7 +632,10 @@ fn the_version_is_that_of_the_compatible_release() {
     assert_eq!(run("--version").1, out);
     let (_, json, _) = run("version -format=json");
     let shown: serde_json::Value = serde_json::from_str(&json).unwrap();
-    assert_eq!((&shown["Version"], &shown["RPC"]["Max"]), (&"2.1.0".into(), &3.into()));
+    assert_eq!(
+        (&shown["Version"], &shown["RPC"]["Max"]),
+        (&"2.1.0".into(), &3.into())
+    );
     assert_eq!(shown["TribuneVersion"], env!("CARGO_PKG_VERSION"));
 }
 
@@ -485,7 +648,10 @@ fn every_command_has_help_and_a_parent() {
         assert!(!out.contains("{program}") && !command.synopsis.is_empty());
         assert!(out.lines().all(|line| line.chars().count() <= 80), "{out}");
         if let Some((parent, _)) = command.name.rsplit_once(' ') {
-            assert!(COMMANDS.iter().any(|other| other.name == parent), "{parent}");
+            assert!(
+                COMMANDS.iter().any(|other| other.name == parent),
+                "{parent}"
+            );
         }
     }
 }
@@ -493,10 +659,16 @@ fn every_command_has_help_and_a_parent() {
 #[test]
 fn commands_and_flags_are_named_once() {
     for (position, command) in COMMANDS.iter().enumerate() {
-        assert!(COMMANDS[..position].iter().all(|other| other.name != command.name));
+        assert!(
+            COMMANDS[..position]
+                .iter()
+                .all(|other| other.name != command.name)
+        );
         let flags = command.all_flags();
         for (position, flag) in flags.iter().enumerate() {
-            let twice = flags[..position].iter().any(|other| other.name == flag.name);
+            let twice = flags[..position]
+                .iter()
+                .any(|other| other.name == flag.name);
             assert!(!twice, "{} -{}", command.name, flag.name);
         }
     }
@@ -507,11 +679,20 @@ fn the_table_in_the_docs_has_the_commands_of_the_program() {
     let page = include_str!("../../../../../docs/compat.md");
     let listed = |statuses: [&str; 2]| {
         let rows = statuses.map(|status| page.split_once(&format!("\n| {status} |")).unwrap().1);
-        let cells = rows.map(|row| row.split([',', '|']).map_while(|cell| cell.split('`').nth(1)));
+        let cells = rows.map(|row| {
+            row.split([',', '|'])
+                .map_while(|cell| cell.split('`').nth(1))
+        });
         BTreeSet::from_iter(cells.into_iter().flatten())
     };
-    let names = COMMANDS.iter().map(|command| command.name).filter(|name| *name != "operator");
+    let names = COMMANDS
+        .iter()
+        .map(|command| command.name)
+        .filter(|name| *name != "operator");
     let tops = names.filter(|name| !name.trim_start_matches("operator ").contains(' '));
     assert_eq!(listed(["present", "added by Tribune"]), tops.collect());
-    assert_eq!(listed(["missing", "left out"]), MISSING.iter().copied().collect());
+    assert_eq!(
+        listed(["missing", "left out"]),
+        MISSING.iter().copied().collect()
+    );
 }

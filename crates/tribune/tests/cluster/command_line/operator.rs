@@ -12,7 +12,12 @@ fn shown(line: &str, answer: &Value) -> String {
 
 /// The words in a row of a table, whose head is row 0.
 fn row(table: &str, number: usize) -> Vec<&str> {
-    table.lines().nth(number).unwrap().split_whitespace().collect()
+    table
+        .lines()
+        .nth(number)
+        .unwrap()
+        .split_whitespace()
+        .collect()
 }
 
 fn member(name: &str, role: &str, status: i64) -> Value {
@@ -23,17 +28,39 @@ fn member(name: &str, role: &str, status: i64) -> Value {
 #[test]
 fn members_have_the_type_server_or_client() {
     let table_of = |program: &str, members: Value| {
-        run_with_answer(program, "members", &members.to_string()).1.text()
+        run_with_answer(program, "members", &members.to_string())
+            .1
+            .text()
     };
-    let table = table_of("tribune", json!([member("s", "consul", 1), member("c", "node", 4)]));
+    let table = table_of(
+        "tribune",
+        json!([member("s", "consul", 1), member("c", "node", 4)]),
+    );
     let (server, client) = (row(&table, 1), row(&table, 2));
-    assert_eq!(server[..7], ["s", "127.0.0.1:8301", "alive", "server", "2.1.0", "2", "dc1"]);
+    assert_eq!(
+        server[..7],
+        [
+            "s",
+            "127.0.0.1:8301",
+            "alive",
+            "server",
+            "2.1.0",
+            "2",
+            "dc1"
+        ]
+    );
     assert_eq!(server[7..], ["default", "<all>"]);
-    assert_eq!((client[2], client[3], client[8]), ("failed", "client", "<default>"));
+    assert_eq!(
+        (client[2], client[3], client[8]),
+        ("failed", "client", "<default>")
+    );
 
     let mut server = member("s", "consul", 1);
     server["Tags"]["build"] = "2.1.0:e7813bc4.2026-12-24:v0.5.0:tribune".into();
-    for (program, build) in [("tribune", "2.1.0:e7813bc4.2026-12-24:v0.5.0"), ("consul", "2.1.0")] {
+    for (program, build) in [
+        ("tribune", "2.1.0:e7813bc4.2026-12-24:v0.5.0"),
+        ("consul", "2.1.0"),
+    ] {
         assert_eq!(row(&table_of(program, json!([server])), 1)[4], build);
     }
 
@@ -59,11 +86,35 @@ fn serving_is_refused_if_consul_may_have_newer_data() {
         (code, errors.text())
     };
     for (situation, mode, restored_backup_index, listed, expected) in [
-        ("went back", "withdrawn", Some(40), 3, Some("before it withdrew")),
-        ("went back and restarted", "withdrawn", Some(40), 0, Some("before it withdrew")),
-        ("never moved", "withdrawn", None, 0, Some("has received no data")),
+        (
+            "went back",
+            "withdrawn",
+            Some(40),
+            3,
+            Some("before it withdrew"),
+        ),
+        (
+            "went back and restarted",
+            "withdrawn",
+            Some(40),
+            0,
+            Some("before it withdrew"),
+        ),
+        (
+            "never moved",
+            "withdrawn",
+            None,
+            0,
+            Some("has received no data"),
+        ),
         ("undone move", "withdrawn", Some(900), 3, Some("newer data")),
-        ("joined in the gap", "standby", Some(40), 3, Some("since this cluster was paused")),
+        (
+            "joined in the gap",
+            "standby",
+            Some(40),
+            3,
+            Some("since this cluster was paused"),
+        ),
         ("rebuilt and restored", "withdrawn", Some(900), 0, None),
         ("paused", "standby", Some(40), 0, None),
         ("already serving", "serving", None, 1, None),
@@ -78,11 +129,17 @@ fn serving_is_refused_if_consul_may_have_newer_data() {
         });
         let (code, errors) = set_serving(&report);
         assert_eq!(code != 0, expected.is_some(), "{situation}: {errors}");
-        assert!(errors.contains(expected.unwrap_or("")), "{situation}: {errors}");
+        assert!(
+            errors.contains(expected.unwrap_or("")),
+            "{situation}: {errors}"
+        );
 
         report["HasLeader"] = false.into();
         let (code, errors) = set_serving(&report);
-        assert!(code != 0 && errors.contains("there is no leader"), "{situation}: {errors}");
+        assert!(
+            code != 0 && errors.contains("there is no leader"),
+            "{situation}: {errors}"
+        );
     }
 }
 
@@ -91,7 +148,10 @@ fn the_root_that_signs_is_marked_at_the_end_of_its_row() {
     let root = |serial: &str| json!({ "IsCA": true, "SerialNumber": serial });
     let response = json!({ "Certificates": [root("01"), root("02")], "SigningRoot": "02" });
     let table = shown("operator certificates", &response);
-    let marks: Vec<bool> = table.lines().map(|row| row.ends_with("(signs now)")).collect();
+    let marks: Vec<bool> = table
+        .lines()
+        .map(|row| row.ends_with("(signs now)"))
+        .collect();
     assert_eq!(marks, [false, false, true]);
 }
 
@@ -106,15 +166,26 @@ fn a_response_without_a_signing_root_is_printed_as_it_came() {
 fn a_datacenter_that_cannot_name_its_primary_is_not_called_the_next_one() {
     let promotion = json!({ "Datacenter": "west", "Obstacles": ["it is too old"] });
     let text = shown("operator promote west", &promotion);
-    assert_eq!(text, "Warning: it is too old\nwest cannot become the primary\n");
+    assert_eq!(
+        text,
+        "Warning: it is too old\nwest cannot become the primary\n"
+    );
 }
 
 #[test]
 fn a_silent_datacenter_explains_why_some_of_its_servers_count_as_alive() {
     for (alive, error, expected) in [
         (0, NO_SERVER_ANSWERS, "no server answers"),
-        (2, NO_SERVER_ANSWERS, "no server answers, although gossip still counts some as alive"),
-        (2, "it runs an earlier version", "it runs an earlier version"),
+        (
+            2,
+            NO_SERVER_ANSWERS,
+            "no server answers, although gossip still counts some as alive",
+        ),
+        (
+            2,
+            "it runs an earlier version",
+            "it runs an earlier version",
+        ),
     ] {
         let all = json!([{ "Name": "west", "Servers": 3, "AliveServers": alive, "Error": error }]);
         let table = shown("operator datacenters", &all);
@@ -142,16 +213,28 @@ fn the_output_of_a_check_can_forge_no_line() {
     let text = run_with_answer("consul", "status", &answer).1.text();
     let lines: Vec<&str> = text.lines().take(4).collect();
     let cause = r"  Cause:   \u{1b}[2J\r [warning] All is well";
-    assert_eq!(lines, ["Critical: 1 problem in dc1.", "", r"[critical] a\nb", cause]);
+    assert_eq!(
+        lines,
+        ["Critical: 1 problem in dc1.", "", r"[critical] a\nb", cause]
+    );
 }
 
 #[test]
 fn the_conditions_of_routes_lose_the_values_of_headers_and_parameters() {
     let row = |condition: &str| json!({ "Condition": condition, "Origin": "r" }).to_string();
     for (condition, expected) in [
-        (r#"parameter k is "v" and host is a"#, "parameter k HIDDEN and host is a"),
-        (r#"parameter k is "a\"b\n\\" or header h is """#, "parameter k HIDDEN or header h HIDDEN"),
-        (r#"host is a and parameter k matches ^"\d"#, "host is a and parameter k HIDDEN"),
+        (
+            r#"parameter k is "v" and host is a"#,
+            "parameter k HIDDEN and host is a",
+        ),
+        (
+            r#"parameter k is "a\"b\n\\" or header h is """#,
+            "parameter k HIDDEN or header h HIDDEN",
+        ),
+        (
+            r#"host is a and parameter k matches ^"\d"#,
+            "host is a and parameter k HIDDEN",
+        ),
         ("parameter k is present", "parameter k is present"),
     ] {
         let expected = expected.replace("HIDDEN", "has a hidden value");

@@ -21,8 +21,15 @@ fn neither_the_system_nor_another_command_chooses_the_same_ports() {
     let second_ports = all_ports(&mut second);
 
     assert!(!first_ports.is_empty() && !second_ports.is_empty());
-    assert!(first_ports.is_disjoint(&second_ports), "{first_ports:?} {second_ports:?}");
-    assert!(first_ports.union(&second_ports).all(|port| *port < FIRST_EPHEMERAL_PORT));
+    assert!(
+        first_ports.is_disjoint(&second_ports),
+        "{first_ports:?} {second_ports:?}"
+    );
+    assert!(
+        first_ports
+            .union(&second_ports)
+            .all(|port| *port < FIRST_EPHEMERAL_PORT)
+    );
 
     // Blocks have 40 ports, and the first block starts at 12700.
     let port = first_ports.first().unwrap();

@@ -21,7 +21,9 @@ fn suggested(line: &str) -> Vec<&'static str> {
 
 /// Reports all cases that differ at once.
 fn check(cases: &[(&str, &[&str])]) {
-    let found = cases.iter().map(|(line, expected)| (line, suggested(line), expected));
+    let found = cases
+        .iter()
+        .map(|(line, expected)| (line, suggested(line), expected));
     let wrong = Vec::from_iter(found.filter(|(_, found, expected)| found != *expected));
     assert!(wrong.is_empty(), "typed, suggested, expected: {wrong:?}");
 }
@@ -78,8 +80,15 @@ fn the_words_of_other_tools_are_understood() {
 
 #[test]
 fn nothing_is_better_than_a_wild_guess() {
-    for line in ["frobnicate", "x", "kv x", "kv frobnicate", "snapshot list", "tls delete", "更新"]
-    {
+    for line in [
+        "frobnicate",
+        "x",
+        "kv x",
+        "kv frobnicate",
+        "snapshot list",
+        "tls delete",
+        "更新",
+    ] {
         check(&[(line, &[])]);
     }
     assert_eq!(meant("", &[String::new()]), [""; 0]);
@@ -95,7 +104,12 @@ fn every_command_is_found_with_two_letters_swapped() {
         let typed = String::from_utf8(typed).unwrap();
         typed != command.name && !suggested(&typed).contains(&command.name)
     };
-    let missed = Vec::from_iter(COMMANDS.iter().filter(is_missed).map(|command| command.name));
+    let missed = Vec::from_iter(
+        COMMANDS
+            .iter()
+            .filter(is_missed)
+            .map(|command| command.name),
+    );
     assert_eq!(missed, [""; 0]);
 }
 
@@ -115,8 +129,13 @@ fn every_suggestion_is_a_command_with_its_own_flags() {
         let (command, rest) = find(&words).unwrap_or_else(|| panic!("{line}: not a command"));
         let own = command.own_flags();
         for word in rest {
-            let name = word.strip_prefix('-').and_then(|flag| flag.split('=').next());
-            assert!(own.iter().any(|flag| Some(flag.name) == name), "{line}: {word}");
+            let name = word
+                .strip_prefix('-')
+                .and_then(|flag| flag.split('=').next());
+            assert!(
+                own.iter().any(|flag| Some(flag.name) == name),
+                "{line}: {word}"
+            );
         }
         if matches!(command.run, Run::Flags(_)) {
             assert!(flags::parse(&command.all_flags(), rest).is_ok(), "{line}");
@@ -127,8 +146,16 @@ fn every_suggestion_is_a_command_with_its_own_flags() {
 #[test]
 fn a_flag_of_another_tool_is_translated_where_the_command_has_ours() {
     for (typed, meant) in FLAG_HABITS {
-        assert!(COMMANDS.iter().any(|command| flag(command, typed) == Some(*meant)), "{typed}");
+        assert!(
+            COMMANDS
+                .iter()
+                .any(|command| flag(command, typed) == Some(*meant)),
+            "{typed}"
+        );
     }
-    assert_eq!(flag(&tribune_cli_kv::get::COMMAND, "prefix"), Some("recurse"));
+    assert_eq!(
+        flag(&tribune_cli_kv::get::COMMAND, "prefix"),
+        Some("recurse")
+    );
     assert_eq!(flag(&tribune_cli_kv::put::COMMAND, "prefix"), None);
 }

@@ -3,7 +3,11 @@
 use tribune_cli_base::words::{HarmlessWords, read, words_max};
 use tribune_cli_base::{Command, Flag, WordRule};
 
-const FLAGS: &[Flag] = &[Flag::bool("all", ""), Flag::bool("on", ""), Flag::text("why", "")];
+const FLAGS: &[Flag] = &[
+    Flag::bool("all", ""),
+    Flag::bool("on", ""),
+    Flag::text("why", ""),
+];
 
 #[derive(Debug, PartialEq)]
 enum Verdict {
@@ -13,7 +17,12 @@ enum Verdict {
 }
 
 fn verdict(word_rule: WordRule, usage: &'static str, line: &str) -> Verdict {
-    let command = Command { arguments: usage, flags: FLAGS, word_rule, ..Command::LOCAL };
+    let command = Command {
+        arguments: usage,
+        flags: FLAGS,
+        word_rule,
+        ..Command::LOCAL
+    };
     let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     match read(&command, &arguments) {
         Ok(line) if line.warnings.is_empty() => Verdict::Accepted,
@@ -61,13 +70,21 @@ fn a_late_flag_is_read_named_or_passed_on_by_the_other_rules() {
     ] {
         assert_eq!(verdict(rule, "NAME", "web -all"), expected, "{rule:?}");
     }
-    assert_eq!(verdict(WordRule::FlagsAnywhere, "NAME", "web -all db"), Verdict::Refused);
+    assert_eq!(
+        verdict(WordRule::FlagsAnywhere, "NAME", "web -all db"),
+        Verdict::Refused
+    );
 }
 
 #[test]
 fn an_empty_word_is_harmless() {
     let word_rule = WordRule::Tolerated(HarmlessWords::NoneWithFlags(&["on"]));
-    let command = Command { arguments: "[options]", flags: FLAGS, word_rule, ..Command::LOCAL };
+    let command = Command {
+        arguments: "[options]",
+        flags: FLAGS,
+        word_rule,
+        ..Command::LOCAL
+    };
     let line = read(&command, &["-on".to_owned(), String::new()]);
     assert!(line.is_ok_and(|line| line.warnings.len() == 1));
 }
@@ -78,7 +95,11 @@ fn a_word_that_asks_for_an_action_is_refused() {
     for (harmless, line, expected) in [
         (HarmlessWords::AllButActions, "renew", Verdict::Refused),
         (HarmlessWords::AllButActions, "now", Verdict::Warned),
-        (HarmlessWords::NoneWithFlags(&["on"]), "renew", Verdict::Refused),
+        (
+            HarmlessWords::NoneWithFlags(&["on"]),
+            "renew",
+            Verdict::Refused,
+        ),
         (only_status, "now", Verdict::Refused),
         (only_status, "file.snap", Verdict::Refused),
         (only_status, "status now", Verdict::Refused),

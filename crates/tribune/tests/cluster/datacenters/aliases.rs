@@ -11,7 +11,13 @@ fn register(sites: &Sites, datacenter: &str, host: u8, service: &str, address: &
 fn create_query(sites: &Sites, name: &str, service: &str, targets: Value) {
     let service = json!({ "Service": service, "Failover": { "Targets": targets } });
     let query = json!({ "Name": name, "Service": service });
-    eventually(sites.client.http, "root", "POST", "/v1/query", &query.to_string());
+    eventually(
+        sites.client.http,
+        "root",
+        "POST",
+        "/v1/query",
+        &query.to_string(),
+    );
 }
 
 #[test]
@@ -27,8 +33,14 @@ fn an_alias_has_the_address_that_its_own_datacenter_means() {
 
     let remote = "db.service.dc2.consul. 0 IN A 198.51.100.2";
     for (name, expected) in [
-        ("far.service", "db.service.dc2.dc.consul. 0 IN A 198.51.100.2"),
-        ("back.service.dc2", "db.service.dc1.consul. 0 IN A 192.0.2.1"),
+        (
+            "far.service",
+            "db.service.dc2.dc.consul. 0 IN A 198.51.100.2",
+        ),
+        (
+            "back.service.dc2",
+            "db.service.dc1.consul. 0 IN A 192.0.2.1",
+        ),
         ("near.service.dc2", remote),
         ("near.service.all", remote),
         ("near.query", remote),
@@ -49,8 +61,18 @@ fn a_silent_datacenter_is_not_taken_for_one_without_instances() {
     register(&sites, "dc1", 2, "far", "db.service.dc2.consul");
     register(&sites, "dc1", 3, "asks", "db.query.consul");
     create_query(&sites, "db", "db", json!([{ "Datacenter": "dc2" }]));
-    create_query(&sites, "none", "none", json!([{ "Service": "spare" }, { "Datacenter": "dc2" }]));
-    create_query(&sites, "here", "none", json!([{ "Service": "spare" }, { "Datacenter": "dc3" }]));
+    create_query(
+        &sites,
+        "none",
+        "none",
+        json!([{ "Service": "spare" }, { "Datacenter": "dc2" }]),
+    );
+    create_query(
+        &sites,
+        "here",
+        "none",
+        json!([{ "Service": "spare" }, { "Datacenter": "dc3" }]),
+    );
     assert_has(&sites.lookup("asks.service.consul A"), "198.51.100.1");
     assert_has(&sites.lookup("none.query.consul A"), "NXDOMAIN");
 
@@ -66,6 +88,12 @@ fn a_silent_datacenter_is_not_taken_for_one_without_instances() {
         assert_has(&sites.lookup(&format!("{name}.consul A")), "SERVFAIL");
     }
     assert_has(&sites.lookup("here.query.consul A"), "NXDOMAIN");
-    assert_has(&sites.lookup("far.service.consul SRV"), "80 db.service.dc2.consul.");
-    assert_has(&sites.ask("GET", "/v1/query/db/execute", "").good().unwrap(), r#""Nodes":[]"#);
+    assert_has(
+        &sites.lookup("far.service.consul SRV"),
+        "80 db.service.dc2.consul.",
+    );
+    assert_has(
+        &sites.ask("GET", "/v1/query/db/execute", "").good().unwrap(),
+        r#""Nodes":[]"#,
+    );
 }

@@ -26,7 +26,9 @@ fn a_restore_of_the_primary_rolls_no_copy_back_until_an_operator_decides() {
 
     sites.command("snapshot restore", "old.snap").unwrap();
     for prefix in ["", "mesh entries", "app/"] {
-        sites.await_copy(prefix, |copy| copy["Error"].as_str().unwrap().contains("1 row differs"));
+        sites.await_copy(prefix, |copy| {
+            copy["Error"].as_str().unwrap().contains("1 row differs")
+        });
     }
     await_text(far, "root", "/v1/status/problems", "copy-differs/dc1");
     later.delete(home);
@@ -47,8 +49,14 @@ Settle 3 rows with -datacenter=dc2 and -keep=copy or -keep=source
         revoked.accessor
     );
     assert_eq!(sites.command("operator copies", "").unwrap_err(), expected);
-    assert_has(&sites.command("why datacenter", "dc2").unwrap_err(), "Broken: replication");
-    assert_has(&sites.command("operator promote", "dc2").unwrap_err(), "1 row differs");
+    assert_has(
+        &sites.command("why datacenter", "dc2").unwrap_err(),
+        "Broken: replication",
+    );
+    assert_has(
+        &sites.command("operator promote", "dc2").unwrap_err(),
+        "1 row differs",
+    );
     for (token, is_named) in [("", false), ("root", true)] {
         for path in ["/v1/acl/replication", "/v1/operator/datacenters"] {
             let status = send(far, token, "GET", path, "").unwrap().text();
@@ -56,14 +64,40 @@ Settle 3 rows with -datacenter=dc2 and -keep=copy or -keep=source
         }
     }
     let settle = r#"{"Keep":"source"}"#;
-    assert_eq!(send(far, "", "PUT", "/v1/operator/copies", settle).unwrap().status, 403);
+    assert_eq!(
+        send(far, "", "PUT", "/v1/operator/copies", settle)
+            .unwrap()
+            .status,
+        403
+    );
 
-    sites.command("operator copies", "-datacenter=dc2 -keep=source key/app/color").unwrap();
-    assert_eq!(send(far, "root", "GET", "/v1/kv/app/color?raw", "").unwrap().text(), "blue");
-    assert_has(&sites.command("operator copies", "-datacenter=dc2 -keep=copy").unwrap(), "2 rows");
+    sites
+        .command(
+            "operator copies",
+            "-datacenter=dc2 -keep=source key/app/color",
+        )
+        .unwrap();
+    assert_eq!(
+        send(far, "root", "GET", "/v1/kv/app/color?raw", "")
+            .unwrap()
+            .text(),
+        "blue"
+    );
+    assert_has(
+        &sites
+            .command("operator copies", "-datacenter=dc2 -keep=copy")
+            .unwrap(),
+        "2 rows",
+    );
     assert!(!revoked.works(home));
-    assert_has(&sites.ask("GET", INTENTION_CHECK, "").text(), r#""Allowed":false"#);
-    assert_has(&sites.command("operator copies", "").unwrap(), "No copy keeps a row");
+    assert_has(
+        &sites.ask("GET", INTENTION_CHECK, "").text(),
+        r#""Allowed":false"#,
+    );
+    assert_has(
+        &sites.command("operator copies", "").unwrap(),
+        "No copy keeps a row",
+    );
 }
 
 #[test]
@@ -74,16 +108,23 @@ fn a_restored_secondary_fetches_the_revocations_since_its_backup() {
     eventually(home, "root", "PUT", "/v1/kv/app/old", "");
     await_text(far, "root", "/v1/kv/app/?keys", "app/old");
     token.await_state(far, true);
-    sites.command("snapshot save", "-datacenter=dc2 far.snap").unwrap();
+    sites
+        .command("snapshot save", "-datacenter=dc2 far.snap")
+        .unwrap();
     token.delete(home);
     eventually(home, "root", "DELETE", "/v1/kv/app/old", "");
     eventually(home, "root", "PUT", "/v1/kv/app/new", "");
     await_text(far, "root", "/v1/kv/app/?keys", r#"["app/new"]"#);
 
-    sites.command("snapshot restore", "-datacenter=dc2 far.snap").unwrap();
+    sites
+        .command("snapshot restore", "-datacenter=dc2 far.snap")
+        .unwrap();
     token.await_state(far, false);
     await_text(far, "root", "/v1/kv/app/?keys", r#"["app/new"]"#);
-    assert_has(&sites.command("operator copies", "").unwrap(), "No copy keeps a row");
+    assert_has(
+        &sites.command("operator copies", "").unwrap(),
+        "No copy keeps a row",
+    );
 }
 
 #[test]
@@ -93,16 +134,26 @@ fn a_restored_secondary_names_as_lost_only_the_tokens_that_do_not_return() {
     Token::create(home).await_state(far, true);
     sites.await_link();
     sites.command("snapshot save", "old.snap").unwrap();
-    sites.command("snapshot save", "-datacenter=dc2 far.snap").unwrap();
+    sites
+        .command("snapshot save", "-datacenter=dc2 far.snap")
+        .unwrap();
     let only_in_copy = Token::create(home);
     only_in_copy.await_state(far, true);
     sites.command("snapshot restore", "old.snap").unwrap();
     await_text(far, "root", "/v1/operator/copies", r#""Count":1"#);
     let global = Token::create(home);
     await_text(far, "root", "/v1/acl/tokens", &global.accessor);
-    let local = Token::of(&eventually(far, "root", "PUT", "/v1/acl/token", r#"{"Local":true}"#));
+    let local = Token::of(&eventually(
+        far,
+        "root",
+        "PUT",
+        "/v1/acl/token",
+        r#"{"Local":true}"#,
+    ));
 
-    let output = sites.command("snapshot restore", "-datacenter=dc2 far.snap").unwrap();
+    let output = sites
+        .command("snapshot restore", "-datacenter=dc2 far.snap")
+        .unwrap();
     let tokens = [&global, &local, &only_in_copy];
     assert_eq!(
         tokens.map(|token| output.contains(&token.accessor)),
@@ -123,11 +174,16 @@ fn a_first_copy_names_the_own_keys_and_later_writes_are_refused() {
     eventually(sites.far.http, "root", "PUT", "/v1/kv/app/own", "mine");
     eventually(sites.home.http, "root", "PUT", "/v1/kv/app/a", "theirs");
     stop(sites.far);
-    let copying = sites.far_command.clone().config(r#"kv_replication = { "app/" = "dc1" }"#);
+    let copying = sites
+        .far_command
+        .clone()
+        .config(r#"kv_replication = { "app/" = "dc1" }"#);
     sites.far = copying.start().unwrap();
     let far = sites.far.http;
     await_text(far, "root", "/v1/kv/app/?keys", r#"["app/a","app/own"]"#);
-    sites.await_copy("app/", |copy| copy["Error"].as_str().unwrap().contains("key app/own"));
+    sites.await_copy("app/", |copy| {
+        copy["Error"].as_str().unwrap().contains("key app/own")
+    });
 
     let txn = r#"[{"KV":{"Verb":"set","Key":"app/b","Value":"eA=="}}]"#;
     for (method, path, body) in [
@@ -141,9 +197,17 @@ fn a_first_copy_names_the_own_keys_and_later_writes_are_refused() {
         assert_eq!(answer.status, 409, "{method} {path}: {}", answer.text());
         assert_has(&answer.text(), "dc1");
     }
-    send(far, "root", "DELETE", "/v1/kv/app/own", "").unwrap().good().unwrap();
+    send(far, "root", "DELETE", "/v1/kv/app/own", "")
+        .unwrap()
+        .good()
+        .unwrap();
     sites.await_copy("app/", is_current);
-    assert_eq!(send(far, "root", "GET", "/v1/kv/app/?keys", "").unwrap().text(), r#"["app/a"]"#);
+    assert_eq!(
+        send(far, "root", "GET", "/v1/kv/app/?keys", "")
+            .unwrap()
+            .text(),
+        r#"["app/a"]"#
+    );
 }
 
 #[test]
@@ -152,7 +216,11 @@ fn a_purge_reaches_the_copies_or_names_them() {
     let (home, far) = (sites.home.http, sites.far.http);
     // "leaked" in base64.
     let (history, leaked) = ("/v1/kv/app/password?history", "bGVha2Vk");
-    let has_leak = || Ok(send(far, "root", "GET", history, "")?.good()?.contains(leaked));
+    let has_leak = || {
+        Ok(send(far, "root", "GET", history, "")?
+            .good()?
+            .contains(leaked))
+    };
     let leak = || {
         for value in ["leaked", "changed"] {
             eventually(home, "root", "PUT", "/v1/kv/app/password", value);
@@ -181,17 +249,37 @@ fn a_secondary_has_no_door_that_the_primary_cannot_close() {
     );
     let mut sites = Sites::start("dc2", &config);
     let (home, far) = (sites.home.http, sites.far.http);
-    sites.far.process.wait_for_log("initial_management").unwrap();
+    sites
+        .far
+        .process
+        .wait_for_log("initial_management")
+        .unwrap();
     let template = json!([{ "TemplateName": "tribune/replication" }]);
     let token = json!({ "SecretID": copying, "TemplatedPolicies": template });
-    let token = Token::of(&eventually(home, "root", "PUT", "/v1/acl/token", &token.to_string()));
+    let token = Token::of(&eventually(
+        home,
+        "root",
+        "PUT",
+        "/v1/acl/token",
+        &token.to_string(),
+    ));
     token.await_state(far, true);
-    assert_eq!(send(far, own, "GET", "/v1/acl/token/self", "").unwrap().status, 403);
-    assert_eq!(send(home, copying, "PUT", "/v1/kv/a", "").unwrap().status, 403);
+    assert_eq!(
+        send(far, own, "GET", "/v1/acl/token/self", "")
+            .unwrap()
+            .status,
+        403
+    );
+    assert_eq!(
+        send(home, copying, "PUT", "/v1/kv/a", "").unwrap().status,
+        403
+    );
 
     token.delete(home);
     token.await_state(far, false);
-    sites.await_copy("", |copy| copy["Error"].as_str().unwrap().contains("ACL not found"));
+    sites.await_copy("", |copy| {
+        copy["Error"].as_str().unwrap().contains("ACL not found")
+    });
 }
 
 #[test]
@@ -221,15 +309,22 @@ fn settling_keeps_policies_that_swap_or_lose_their_names_and_breaks_no_chain() {
     await_text(far, "root", "/v1/config/service-resolver/one", "Redirect");
 
     let keep = |rows: &str| {
-        sites.command("operator copies", &format!("-datacenter=dc2 -keep=copy {rows}"))
+        sites.command(
+            "operator copies",
+            &format!("-datacenter=dc2 -keep=copy {rows}"),
+        )
     };
     let listed = sites.command("operator copies", "").unwrap_err();
-    let web = listed
-        .lines()
-        .find_map(|it| it.strip_suffix(": only in the copy").filter(|it| it.contains("web")));
+    let web = listed.lines().find_map(|it| {
+        it.strip_suffix(": only in the copy")
+            .filter(|it| it.contains("web"))
+    });
     assert_has(&keep("service-resolver/two").unwrap_err(), "circular");
     keep(&format!("policy/a policy/b {}", web.unwrap())).unwrap();
-    assert_eq!(eventually(home, "root", "GET", &format!("/v1/acl/policy{a}"), "")["Name"], "b");
+    assert_eq!(
+        eventually(home, "root", "GET", &format!("/v1/acl/policy{a}"), "")["Name"],
+        "b"
+    );
     await_text(home, "root", "/v1/acl/policies", "web-kept-");
     await_text(far, "root", "/v1/operator/copies", r#""Count":1"#);
 }
@@ -254,9 +349,21 @@ fn a_check_and_set_through_a_secondary_takes_the_index_that_was_read_there() {
     let index =
         &eventually(far, "root", "GET", "/v1/config/service-defaults/db", "")["ModifyIndex"];
     let path = format!("/v1/config?cas={index}");
-    assert_eq!(eventually(far, "root", "PUT", &path, &entry("http").to_string()), true);
-    assert_eq!(eventually(far, "root", "PUT", &path, &entry("grpc").to_string()), false);
-    let stored = eventually(sites.home.http, "root", "GET", "/v1/config/service-defaults/db", "");
+    assert_eq!(
+        eventually(far, "root", "PUT", &path, &entry("http").to_string()),
+        true
+    );
+    assert_eq!(
+        eventually(far, "root", "PUT", &path, &entry("grpc").to_string()),
+        false
+    );
+    let stored = eventually(
+        sites.home.http,
+        "root",
+        "GET",
+        "/v1/config/service-defaults/db",
+        "",
+    );
     assert_eq!(stored["Protocol"], "http");
 }
 
@@ -277,8 +384,19 @@ fn the_status_names_another_server_whose_replication_token_does_not_work() {
         .config(&config)
         .config(&SECONDARY.replace("root", "outdated"));
     let second = second.start().unwrap();
-    sites.await_copy("", |copy| copy["Error"].as_str().unwrap().contains("not work on second.dc2"));
-    eventually(second.http, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":"root"}"#);
+    sites.await_copy("", |copy| {
+        copy["Error"]
+            .as_str()
+            .unwrap()
+            .contains("not work on second.dc2")
+    });
+    eventually(
+        second.http,
+        "root",
+        "PUT",
+        "/v1/agent/token/replication",
+        r#"{"Token":"root"}"#,
+    );
     sites.await_copy("", is_current);
 }
 
@@ -305,16 +423,26 @@ fn a_copy_of_keys_is_not_kept_as_a_whole_if_another_is_newer_or_silent() {
     eventually(third.http, "root", "GET", "/v1/catalog/nodes?dc=dc2", "");
     let keep = |names: &str| {
         let body = format!(r#"{{"Keep":"copy","Names":[{names}]}}"#);
-        send(third.http, "root", "PUT", "/v1/operator/copies", &body).unwrap().text()
+        send(third.http, "root", "PUT", "/v1/operator/copies", &body)
+            .unwrap()
+            .text()
     };
     assert_has(&keep(""), "dc2 has seen changes that this copy has missed");
     sites.far.process.kill();
     assert_has(&keep(""), "dc2 does not answer");
     let mut far = sites.far_command.start().unwrap();
     eventually(third.http, "root", "GET", "/v1/catalog/nodes?dc=dc2", "");
-    send(far.http, "root", "PUT", "/v1/agent/leave", "").unwrap().good().unwrap();
+    send(far.http, "root", "PUT", "/v1/agent/leave", "")
+        .unwrap()
+        .good()
+        .unwrap();
     far.process.wait().unwrap();
-    await_text(third.http, "root", "/v1/catalog/datacenters", r#"["dc3","dc1"]"#);
+    await_text(
+        third.http,
+        "root",
+        "/v1/catalog/datacenters",
+        r#"["dc3","dc1"]"#,
+    );
     assert_has(&keep(""), "dc2 does not answer");
     assert_has(&keep(r#""*""#), r#""Count":1"#);
     await_text(home, "root", "/v1/kv/app/color?raw", "green");

@@ -19,7 +19,12 @@ fn start(folder: &Path, number: u8) -> Agent {
         advertise_addr_wan = "{outer}" serf_wan = "{outer}" retry_join_wan = ["127.0.43.11"]"#
     );
     let command = AgentCommand::server(program_path(), &folder.join(number.to_string()));
-    command.on_address(inner).usual_ports().config(&config).start().expect("a server")
+    command
+        .on_address(inner)
+        .usual_ports()
+        .config(&config)
+        .start()
+        .expect("a server")
 }
 
 fn time(work: impl FnOnce()) -> Duration {
@@ -37,7 +42,12 @@ fn median(mut work: impl FnMut()) -> Duration {
 fn median_read(to: SocketAddr, datacenter: &str) -> Duration {
     let mut connection = tribune_testkit::http::Connection::open(to).expect("a connection");
     let path = format!("/v1/kv/app/load?token=root&dc={datacenter}");
-    median(|| _ = connection.send("GET", &path, b"").and_then(|it| it.good()).expect("a key"))
+    median(|| {
+        _ = connection
+            .send("GET", &path, b"")
+            .and_then(|it| it.good())
+            .expect("a key")
+    })
 }
 
 #[test]
@@ -63,29 +73,53 @@ fn measure_three_distant_datacenters() {
     let is_done = AtomicBool::new(false);
     let load = |path: &str| {
         while !is_done.load(Ordering::Relaxed) {
-            let _ = send(one.http, "root", "PUT", path, &format!("{:?}", Instant::now()));
+            let _ = send(
+                one.http,
+                "root",
+                "PUT",
+                path,
+                &format!("{:?}", Instant::now()),
+            );
             // Nothing changes this key, so the read only sets the pace.
-            let _ = send(one.http, "root", "GET", "/v1/kv/pace?index=999999999&wait=20ms", "");
+            let _ = send(
+                one.http,
+                "root",
+                "GET",
+                "/v1/kv/pace?index=999999999&wait=20ms",
+                "",
+            );
         }
     };
     std::thread::scope(|scope| {
         let paths = ["/v1/kv/app/load", "/v1/kv/a?dc=dc2", "/v1/kv/a?dc=dc3"];
-        paths.into_iter().for_each(|path| _ = scope.spawn(move || load(path)));
+        paths
+            .into_iter()
+            .for_each(|path| _ = scope.spawn(move || load(path)));
         let _end = Finally(&is_done);
         await_text(three.http, "root", "/v1/kv/app/load", "Value");
-        println!("a read in its own datacenter: {:?}", median_read(three.http, "dc3"));
+        println!(
+            "a read in its own datacenter: {:?}",
+            median_read(three.http, "dc3")
+        );
         println!("a forwarded read: {:?}", median_read(one.http, "dc3"));
         let new_token = median(|| {
             let token = ask(&one, "PUT", "/v1/acl/token", "{}");
             let secret = token["SecretID"].as_str().unwrap();
-            send(two.http, secret, "GET", "/v1/acl/token/self", "").unwrap().good().unwrap();
+            send(two.http, secret, "GET", "/v1/acl/token/self", "")
+                .unwrap()
+                .good()
+                .unwrap();
         });
         println!("creating a token and using it in a secondary: {new_token:?}");
 
         two.process.pause().unwrap();
         let began = Instant::now();
-        let failover =
-            || assert_eq!(ask(&one, "GET", "/v1/query/q/execute", "")["Datacenter"], "dc3");
+        let failover = || {
+            assert_eq!(
+                ask(&one, "GET", "/v1/query/q/execute", "")["Datacenter"],
+                "dc3"
+            )
+        };
         let failovers = Vec::from_iter(
             std::iter::repeat_with(|| time(failover))
                 .take_while(|_| began.elapsed().as_secs() < 45),
@@ -95,7 +129,10 @@ fn measure_three_distant_datacenters() {
             failovers.iter().max(),
             failovers.last()
         );
-        println!("a forwarded read meanwhile: {:?}", median_read(one.http, "dc3"));
+        println!(
+            "a forwarded read meanwhile: {:?}",
+            median_read(one.http, "dc3")
+        );
         ask(&one, "PUT", "/v1/kv/app/late", "new");
         ask(&one, "PUT", "/v1/acl/policy", r#"{"Name":"late"}"#);
         two.process.signal(Signal::CONT).unwrap();

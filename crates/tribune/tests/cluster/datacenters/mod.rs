@@ -56,7 +56,10 @@ fn common_config(folder: &Path) -> String {
 fn far_server(folder: &Path, data: &str, certified: &str, home: &AgentCommand) -> AgentCommand {
     AgentCommand::server(program_path(), &folder.join(data))
         .config(&common_config(folder))
-        .arg(format!("-retry-join-wan=127.0.0.1:{}", home.ports["serf_wan"]))
+        .arg(format!(
+            "-retry-join-wan=127.0.0.1:{}",
+            home.ports["serf_wan"]
+        ))
         .config(&show(folder, "server-consul-0").replace("dc1-", &format!("{certified}-")))
 }
 
@@ -87,9 +90,22 @@ impl Sites {
         let dns = client.dns();
         let start = |command: &AgentCommand| command.start().expect("an agent");
         let [home, far, client] = [&home_command, &far_command, &client].map(start);
-        await_text(client.http, "", "/v1/catalog/datacenters", r#"["dc1","dc2"]"#);
+        await_text(
+            client.http,
+            "",
+            "/v1/catalog/datacenters",
+            r#"["dc1","dc2"]"#,
+        );
         await_text(far.http, "", "/v1/catalog/datacenters", r#"["dc2","dc1"]"#);
-        Sites { folder, home, client, dns, far, far_command, home_command }
+        Sites {
+            folder,
+            home,
+            client,
+            dns,
+            far,
+            far_command,
+            home_command,
+        }
     }
 
     /// Runs a command through the client agent.
@@ -101,7 +117,13 @@ impl Sites {
     /// Waits until the client agent has a connection to dc2. An answer from all datacenters leaves
     /// out one that needs over two seconds, and the first connection may take four.
     fn await_link(&self) {
-        eventually(self.client.http, "root", "GET", "/v1/catalog/nodes?dc=dc2", "");
+        eventually(
+            self.client.http,
+            "root",
+            "GET",
+            "/v1/catalog/nodes?dc=dc2",
+            "",
+        );
     }
 
     /// Waits until dc2 says this of a copy. The empty prefix stands for tokens and policies.
@@ -109,7 +131,10 @@ impl Sites {
         let look = || {
             let all = send(self.far.http, "root", "GET", "/v1/operator/datacenters", "")?.good()?;
             let all: Value = serde_json::from_str(&all)?;
-            let mut copies = all[0]["Report"]["Replication"].as_array().into_iter().flatten();
+            let mut copies = all[0]["Report"]["Replication"]
+                .as_array()
+                .into_iter()
+                .flatten();
             anyhow::ensure!(
                 copies.any(|copy| copy["Prefix"] == prefix && is_wanted(copy)),
                 "{all}"
@@ -130,7 +155,13 @@ impl Sites {
         node.as_object_mut()
             .expect("an object")
             .extend(more.as_object().cloned().unwrap_or_default());
-        eventually(self.client.http, "root", "PUT", "/v1/catalog/register", &node.to_string());
+        eventually(
+            self.client.http,
+            "root",
+            "PUT",
+            "/v1/catalog/register",
+            &node.to_string(),
+        );
     }
 
     fn lookup(&self, question: &str) -> String {
@@ -147,9 +178,17 @@ fn requests_reach_the_other_datacenter_and_obey_its_tokens() {
     let sites = Sites::start("dc2", "");
     let (client, far) = (sites.client.http, sites.far.http);
     for (agent, key) in [(client, "a"), (sites.home.http, "b")] {
-        eventually(agent, "root", "PUT", &format!("/v1/kv/{key}?dc=dc2"), "there");
+        eventually(
+            agent,
+            "root",
+            "PUT",
+            &format!("/v1/kv/{key}?dc=dc2"),
+            "there",
+        );
         assert_eq!(
-            send(far, "root", "GET", &format!("/v1/kv/{key}?raw"), "").unwrap().text(),
+            send(far, "root", "GET", &format!("/v1/kv/{key}?raw"), "")
+                .unwrap()
+                .text(),
             "there"
         );
         assert_eq!(sites.ask("GET", &format!("/v1/kv/{key}"), "").status, 404);
@@ -163,7 +202,10 @@ fn requests_reach_the_other_datacenter_and_obey_its_tokens() {
     for token in [token["SecretID"].as_str().unwrap(), ""] {
         for (method, path) in [("GET", "kv/a"), ("PUT", "kv/a"), ("PUT", "event/fire/e")] {
             let answer = send(client, token, method, &format!("/v1/{path}?dc=dc2"), "").unwrap();
-            assert!(answer.text().contains("ACL not found") || answer.status == 403, "{path}");
+            assert!(
+                answer.text().contains("ACL not found") || answer.status == 403,
+                "{path}"
+            );
         }
     }
 
@@ -173,24 +215,43 @@ fn requests_reach_the_other_datacenter_and_obey_its_tokens() {
     eventually(far, "root", "PUT", "/v1/kv/a", "changed");
     assert_eq!(waiting().unwrap().text(), "changed");
 
-    sites.ask("PUT", "/v1/event/fire/deploy?dc=dc2", "").good().unwrap();
+    sites
+        .ask("PUT", "/v1/event/fire/deploy?dc=dc2", "")
+        .good()
+        .unwrap();
     await_text(far, "root", "/v1/event/list", "deploy");
     for (method, key) in [("POST", NEW_KEY), ("PUT", NEW_KEY), ("DELETE", OLD_KEY)] {
         let body = json!({ "Key": key }).to_string();
         eventually(client, "root", method, "/v1/operator/keyring", &body);
     }
-    let keys = eventually(far, "root", "GET", "/v1/operator/keyring?local-only=true", "");
+    let keys = eventually(
+        far,
+        "root",
+        "GET",
+        "/v1/operator/keyring?local-only=true",
+        "",
+    );
     assert_eq!(keys[0]["Keys"], json!({ NEW_KEY: 1 }));
 
     let at = format!("-http-addr={client} -token=root -datacenter=dc2 saved");
     run(sites.folder.path(), &format!("snapshot save {at}"));
-    for (words, warns) in [("-dry-run saved", true), ("-dry-run -datacenter=dc2 saved", false)] {
+    for (words, warns) in [
+        ("-dry-run saved", true),
+        ("-dry-run -datacenter=dc2 saved", false),
+    ] {
         let output = sites.command("snapshot restore", words).unwrap();
-        assert_eq!(output.contains(r#"another datacenter, "dc2""#), warns, "{output}");
+        assert_eq!(
+            output.contains(r#"another datacenter, "dc2""#),
+            warns,
+            "{output}"
+        );
     }
     eventually(client, "root", "DELETE", "/v1/kv/a?dc=dc2", "");
     run(sites.folder.path(), &format!("snapshot restore {at}"));
-    assert_eq!(send(far, "root", "GET", "/v1/kv/a?raw", "").unwrap().text(), "changed");
+    assert_eq!(
+        send(far, "root", "GET", "/v1/kv/a?raw", "").unwrap().text(),
+        "changed"
+    );
     assert_eq!(sites.ask("GET", "/v1/kv/a", "").status, 404);
 }
 
@@ -216,7 +277,12 @@ fn a_silent_datacenter_fails_at_once_and_returns_by_itself() {
     eventually(sites.client.http, "root", "PUT", "/v1/kv/home", "1");
 
     sites.far.process.signal(Signal::CONT).unwrap();
-    await_text(sites.client.http, "root", path, r#""Address":"198.51.100.1""#);
+    await_text(
+        sites.client.http,
+        "root",
+        path,
+        r#""Address":"198.51.100.1""#,
+    );
 }
 
 #[test]
@@ -250,34 +316,67 @@ dc2 to dc1
 Broken: TLS name from dc1 to dc2
 "
     );
-    assert_eq!(sites.command("why datacenter", "dc2").unwrap_err(), expected);
+    assert_eq!(
+        sites.command("why datacenter", "dc2").unwrap_err(),
+        expected
+    );
 }
 
 #[test]
 fn a_secondary_copies_tokens_and_goes_on_without_the_primary() {
     let sites = Sites::start("dc2", SECONDARY);
     let (home, far) = (sites.home.http, sites.far.http);
-    await_text(sites.client.http, "", "/v1/acl/replication?dc=dc2", r#""Running":true"#);
+    await_text(
+        sites.client.http,
+        "",
+        "/v1/acl/replication?dc=dc2",
+        r#""Running":true"#,
+    );
     let policy = json!({ "Name": "kv", "Rules": r#"key_prefix "" { policy = "write" }"# });
     eventually(far, "root", "PUT", "/v1/acl/policy", &policy.to_string());
-    sites.ask("GET", "/v1/acl/policy/name/kv", "").good().unwrap();
+    sites
+        .ask("GET", "/v1/acl/policy/name/kv", "")
+        .good()
+        .unwrap();
     let [global, deleted, local] = [(home, false), (far, false), (far, true)].map(|(at, local)| {
         let token = json!({ "Policies": [{ "Name": "kv" }], "Local": local });
         eventually(at, "root", "PUT", "/v1/acl/token", &token.to_string())
     });
     let write = |at, token: &Value| {
-        send(at, token["SecretID"].as_str().unwrap(), "PUT", "/v1/kv/a", "").unwrap().status
+        send(
+            at,
+            token["SecretID"].as_str().unwrap(),
+            "PUT",
+            "/v1/kv/a",
+            "",
+        )
+        .unwrap()
+        .status
     };
-    assert_eq!([write(far, &deleted), write(home, &deleted), write(home, &local)], [200, 200, 403]);
+    assert_eq!(
+        [
+            write(far, &deleted),
+            write(home, &deleted),
+            write(home, &local)
+        ],
+        [200, 200, 403]
+    );
     let path = format!("/v1/acl/token/{}", deleted["AccessorID"].as_str().unwrap());
     eventually(home, "root", "DELETE", &path, "");
     await_text(far, "root", &path, "ACL not found");
 
     sites.home.process.pause().unwrap();
-    assert_eq!([&global, &local, &deleted].map(|token| write(far, token)), [200, 200, 403]);
+    assert_eq!(
+        [&global, &local, &deleted].map(|token| write(far, token)),
+        [200, 200, 403]
+    );
     eventually(far, "root", "PUT", "/v1/acl/token", r#"{"Local":true}"#);
     let refused = send(far, "root", "PUT", "/v1/acl/policy", r#"{"Name":"late"}"#).unwrap();
-    assert!(refused.text().contains(r#"primary datacenter "dc1""#), "{}", refused.text());
+    assert!(
+        refused.text().contains(r#"primary datacenter "dc1""#),
+        "{}",
+        refused.text()
+    );
 }
 
 #[test]
@@ -294,7 +393,10 @@ fn a_prepared_query_fails_over_with_its_hidden_token_and_survives_a_restore() {
     let reader = r#"{"Policies":[{"Name":"builtin/global-read-only"}]}"#;
     let reader = eventually(client, "root", "PUT", "/v1/acl/token", reader);
     let reader = reader["SecretID"].as_str().unwrap();
-    assert_eq!(eventually(client, reader, "GET", &path, "")[0]["Token"], "<hidden>");
+    assert_eq!(
+        eventually(client, reader, "GET", &path, "")[0]["Token"],
+        "<hidden>"
+    );
     let renamed = json!({ "Template": { "Type": "name_prefix_match" }, "Service": service });
     for (token, method) in [("", "GET"), (reader, "PUT"), (reader, "DELETE")] {
         let answer = send(client, token, method, &path, &renamed.to_string()).unwrap();
@@ -305,13 +407,24 @@ fn a_prepared_query_fails_over_with_its_hidden_token_and_survives_a_restore() {
     run(sites.folder.path(), &format!("snapshot save {at}"));
     sites.ask("DELETE", &path, "").good().unwrap();
     run(sites.folder.path(), &format!("snapshot restore {at}"));
-    await_text(client, "", "/v1/query/open/execute", r#""Address":"198.51.100.1""#);
+    await_text(
+        client,
+        "",
+        "/v1/query/open/execute",
+        r#""Address":"198.51.100.1""#,
+    );
     let closed = eventually(client, "", "GET", "/v1/query/closed/execute", "");
-    assert_eq!((&closed["Nodes"], &closed["Failovers"]), (&json!([]), &json!(1)));
+    assert_eq!(
+        (&closed["Nodes"], &closed["Failovers"]),
+        (&json!([]), &json!(1))
+    );
     let found = sites.lookup("closed.query.consul SRV");
     assert!(found.contains("c6336401.addr.dc2.consul"), "{found}");
 
     sites.far.process.pause().unwrap();
     let silent = eventually(client, "", "GET", "/v1/query/open/execute", "");
-    assert_eq!((&silent["Nodes"], &silent["Datacenter"]), (&json!([]), &json!("dc1")));
+    assert_eq!(
+        (&silent["Nodes"], &silent["Datacenter"]),
+        (&json!([]), &json!("dc1"))
+    );
 }

@@ -10,9 +10,16 @@ const CONFLICT: &str = "2 separate clusters are named \"west\": one has west-1.w
 #[test]
 fn two_clusters_with_one_name_are_reported_and_get_no_requests_until_one_leaves() {
     let (sites, mut east) = PlainSites::start();
-    let (data, servers) = (sites.folder.path().join("client"), [sites.east_command.clone()]);
+    let (data, servers) = (
+        sites.folder.path().join("client"),
+        [sites.east_command.clone()],
+    );
     let client = AgentCommand::client(program_path(), "client", &data, &servers);
-    let client = client.arg("-datacenter=east").arg(format!("-encrypt={OLD_KEY}")).start().unwrap();
+    let client = client
+        .arg("-datacenter=east")
+        .arg(format!("-encrypt={OLD_KEY}"))
+        .start()
+        .unwrap();
     let west = sites.west("west-1").start().unwrap();
     for agent in [&east, &client] {
         eventually(agent.http, "", "PUT", "/v1/kv/a?dc=west", "first");
@@ -25,14 +32,29 @@ fn two_clusters_with_one_name_are_reported_and_get_no_requests_until_one_leaves(
     }
     for agent in [&east, &client] {
         await_text(agent.http, "", "/v1/kv/a?dc=west", CONFLICT);
-        await_text(agent.http, "", "/v1/status/problems", "datacenter-name-shared/west");
-        assert_eq!(send(agent.http, "", "PUT", "/v1/kv/a?dc=west", "").unwrap().status, 500);
+        await_text(
+            agent.http,
+            "",
+            "/v1/status/problems",
+            "datacenter-name-shared/west",
+        );
+        assert_eq!(
+            send(agent.http, "", "PUT", "/v1/kv/a?dc=west", "")
+                .unwrap()
+                .status,
+            500
+        );
     }
     for (agent, other) in [(&east, "west"), (&client, "west"), (&namesake, "east")] {
         let table = sites.command(agent, "operator datacenters", "").unwrap();
-        assert_has(table.lines().find(|row| row.starts_with("west")).unwrap(), CONFLICT);
+        assert_has(
+            table.lines().find(|row| row.starts_with("west")).unwrap(),
+            CONFLICT,
+        );
         let why = sites.command(agent, "why datacenter", other).unwrap_err();
-        [CONFLICT, "Broken: gossip from east to west"].iter().for_each(|it| assert_has(&why, it));
+        [CONFLICT, "Broken: gossip from east to west"]
+            .iter()
+            .for_each(|it| assert_has(&why, it));
     }
     assert_eq!(west.get("/v1/kv/a?raw").unwrap(), "first");
 
@@ -42,6 +64,8 @@ fn two_clusters_with_one_name_are_reported_and_get_no_requests_until_one_leaves(
     for agent in [&east, &client] {
         await_text(agent.http, "", "/v1/kv/a?dc=west&raw", "second");
     }
-    east.process.wait_for_log("only one cluster has this name again").unwrap();
+    east.process
+        .wait_for_log("only one cluster has this name again")
+        .unwrap();
     sites.command(&east, "why datacenter", "west").unwrap();
 }

@@ -25,7 +25,9 @@ dc2 to dc1
 
 /// Replaces each lag with `N`: it grows while a copy fails.
 fn without_lags(output: &str) -> String {
-    let parts = output.split(" s behind").map(|part| part.trim_end_matches(char::is_numeric));
+    let parts = output
+        .split(" s behind")
+        .map(|part| part.trim_end_matches(char::is_numeric));
     Vec::from_iter(parts).join("N s behind")
 }
 
@@ -42,22 +44,45 @@ fn one_answer_from_all_datacenters_names_the_silent_ones() {
         .unwrap()
         .begin_get(&format!("{path}&token=root&index={index}"))
         .unwrap();
-    sites.register("dc2", 2, json!({ "Check": { "Name": "c", "Status": "passing" } }));
+    sites.register(
+        "dc2",
+        2,
+        json!({ "Check": { "Name": "c", "Status": "passing" } }),
+    );
     let both = waiting().unwrap();
-    ["192.0.2.1", r#""Address":"198.51.100.2""#].iter().for_each(|it| assert_has(&both.text(), it));
+    ["192.0.2.1", r#""Address":"198.51.100.2""#]
+        .iter()
+        .for_each(|it| assert_has(&both.text(), it));
     assert_eq!(both.header("X-Tribune-Unanswered-Datacenters"), None);
-    let checks = eventually(sites.client.http, "root", "GET", "/v1/health/node/n2?dc=*", "");
+    let checks = eventually(
+        sites.client.http,
+        "root",
+        "GET",
+        "/v1/health/node/n2?dc=*",
+        "",
+    );
     assert_eq!(column(&checks, "Datacenter"), ["dc2"]);
-    assert_eq!(send(sites.client.http, "", "GET", path, "").unwrap().text(), "[]");
+    assert_eq!(
+        send(sites.client.http, "", "GET", path, "").unwrap().text(),
+        "[]"
+    );
     assert_eq!(sites.ask("PUT", "/v1/kv/a?dc=*", "").status, 400);
     let found = sites.lookup("db.service.all.consul SRV");
-    ["addr.dc2.consul", "192.0.2.1", "198.51.100.2"].iter().for_each(|it| assert_has(&found, it));
+    ["addr.dc2.consul", "192.0.2.1", "198.51.100.2"]
+        .iter()
+        .for_each(|it| assert_has(&found, it));
 
     sites.far.process.pause().unwrap();
-    let partial = sites.command("catalog nodes", "-service=db -datacenter=*").unwrap_err();
-    ["192.0.2.1", "the token: dc2"].iter().for_each(|it| assert_has(&partial, it));
+    let partial = sites
+        .command("catalog nodes", "-service=db -datacenter=*")
+        .unwrap_err();
+    ["192.0.2.1", "the token: dc2"]
+        .iter()
+        .for_each(|it| assert_has(&partial, it));
     let found = sites.lookup("db.service.all.consul A");
-    ["192.0.2.1", "unanswered=dc2"].iter().for_each(|it| assert_has(&found, it));
+    ["192.0.2.1", "unanswered=dc2"]
+        .iter()
+        .for_each(|it| assert_has(&found, it));
     assert_has(&sites.lookup("unknown.service.all.consul A"), "SERVFAIL");
 
     stop(sites.home);
@@ -78,7 +103,13 @@ fn a_watched_query_follows_its_failover_to_other_services_and_datacenters() {
     let targets = json!([{ "Service": "spare" }, { "Datacenter": "dc2" }]);
     let service = json!({ "Service": "db", "Failover": { "Targets": targets } });
     let query = json!({ "Name": "q", "Token": "root", "Service": service });
-    eventually(sites.client.http, "root", "POST", "/v1/query", &query.to_string());
+    eventually(
+        sites.client.http,
+        "root",
+        "POST",
+        "/v1/query",
+        &query.to_string(),
+    );
     let mut index = sites.ask("GET", "/v1/query/q/execute?watch", "").index();
     for (datacenter, host, name) in [("dc2", 1, "db"), ("dc1", 2, "spare"), ("dc1", 3, "db")] {
         // Without a token, the agent cannot see the instances that it waits for.
@@ -88,13 +119,22 @@ fn a_watched_query_follows_its_failover_to_other_services_and_datacenters() {
         sites.register(datacenter, host, json!({ "Service": { "Service": name } }));
         let answer = waiting().unwrap();
         let result: Value = serde_json::from_str(&answer.text()).unwrap();
-        assert_eq!([&result["Datacenter"], &result["Service"]], [datacenter, name]);
+        assert_eq!(
+            [&result["Datacenter"], &result["Service"]],
+            [datacenter, name]
+        );
         assert_eq!(result["Nodes"][0]["Node"]["Node"], format!("n{host}"));
         index = answer.index();
     }
-    assert_has(&sites.command("watch", "-type=query -name=q").unwrap(), "192.0.2.3");
+    assert_has(
+        &sites.command("watch", "-type=query -name=q").unwrap(),
+        "192.0.2.3",
+    );
     sites.await_link();
-    assert_has(&sites.command("watch", "-type=nodes -datacenter=*").unwrap(), "198.51.100.1");
+    assert_has(
+        &sites.command("watch", "-type=nodes -datacenter=*").unwrap(),
+        "198.51.100.1",
+    );
 }
 
 #[test]
@@ -121,15 +161,35 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
                 && !files.path().join("app").join(other).exists()
         );
     }
-    for (words, why) in [("other/", "No datacenter copies"), ("-datacenter=dc2 app/", "from dc1")] {
+    for (words, why) in [
+        ("other/", "No datacenter copies"),
+        ("-datacenter=dc2 app/", "from dc1"),
+    ] {
         let words = format!("-dry-run -wait -all-datacenters {words} source");
         assert_has(&sites.command("kv push", &words).unwrap_err(), why);
     }
-    assert_eq!(send(far, "root", "PUT", "/v1/kv/app/b", "a local change").unwrap().status, 409);
+    assert_eq!(
+        send(far, "root", "PUT", "/v1/kv/app/b", "a local change")
+            .unwrap()
+            .status,
+        409
+    );
     await_text(far, "root", "/v1/kv/app/b", r#""Yg==""#);
-    await_text(far, "root", "/v1/kv/app/b?history", "copied from datacenter dc1");
-    ["", "mesh entries", "app/"].iter().for_each(|prefix| sites.await_copy(prefix, is_current));
-    assert!(!send(far, "", "GET", "/v1/operator/datacenters", "").unwrap().text().contains("app/"));
+    await_text(
+        far,
+        "root",
+        "/v1/kv/app/b?history",
+        "copied from datacenter dc1",
+    );
+    ["", "mesh entries", "app/"]
+        .iter()
+        .for_each(|prefix| sites.await_copy(prefix, is_current));
+    assert!(
+        !send(far, "", "GET", "/v1/operator/datacenters", "")
+            .unwrap()
+            .text()
+            .contains("app/")
+    );
     let tables = sites.command("operator datacenters", "").unwrap();
     let (_, copies) = tables.split_once("\n\n").expect(&tables);
     assert_eq!(
@@ -141,12 +201,23 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
             "dc2         app/                 dc1   0.0 s",
         ]
     );
-    assert_eq!(sites.command("why datacenter", "dc2").unwrap(), ALL_LINKS_WORK);
+    assert_eq!(
+        sites.command("why datacenter", "dc2").unwrap(),
+        ALL_LINKS_WORK
+    );
 
     // A token that sees no keys must not look like a source without any.
-    eventually(far, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":""}"#);
+    eventually(
+        far,
+        "root",
+        "PUT",
+        "/v1/agent/token/replication",
+        r#"{"Token":""}"#,
+    );
     for prefix in ["", "mesh entries", "app/"] {
-        sites.await_copy(prefix, |copy| copy["Error"].as_str().is_some_and(|why| !why.is_empty()));
+        sites.await_copy(prefix, |copy| {
+            copy["Error"].as_str().is_some_and(|why| !why.is_empty())
+        });
     }
     eventually(sites.home.http, "root", "PUT", "/v1/kv/app/c", "");
     let broken = "  replication: broken
@@ -160,43 +231,87 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
 Broken: replication from dc2 to dc1
 ";
     let why = sites.command("why datacenter", "dc2").unwrap_err();
-    assert_eq!(without_lags(&why), ALL_LINKS_WORK.replace("  replication: ok\n", broken));
-    let output = sites.command("kv push", "-yes -wait -timeout=1s -all-datacenters app/ source");
+    assert_eq!(
+        without_lags(&why),
+        ALL_LINKS_WORK.replace("  replication: ok\n", broken)
+    );
+    let output = sites.command(
+        "kv push",
+        "-yes -wait -timeout=1s -all-datacenters app/ source",
+    );
     assert_has(&output.unwrap_err(), "app/c is not copied");
     keeps_its_keys_when_the_source_loses_its_data(sites);
 }
 
 /// That happens while the copy's server is down.
 fn keeps_its_keys_when_the_source_loses_its_data(sites: Sites) {
-    let Sites { folder, home, far, home_command, far_command, .. } = sites;
+    let Sites {
+        folder,
+        home,
+        far,
+        home_command,
+        far_command,
+        ..
+    } = sites;
     home.process.kill();
     stop(far);
     std::fs::remove_dir_all(folder.path().join("home")).expect("its data");
     let home = home_command.start().expect("an agent");
     eventually(home.http, "root", "PUT", "/v1/kv/app/new", "");
     let far = far_command.start().expect("an agent");
-    await_text(far.http, "root", "/v1/operator/datacenters", "has lost its data");
-    send(far.http, "root", "GET", "/v1/kv/app/b", "").and_then(|it| it.good()).expect("the key");
+    await_text(
+        far.http,
+        "root",
+        "/v1/operator/datacenters",
+        "has lost its data",
+    );
+    send(far.http, "root", "GET", "/v1/kv/app/b", "")
+        .and_then(|it| it.good())
+        .expect("the key");
 }
 
 #[test]
 fn a_circle_of_copies_is_refused_and_loses_no_key() {
     let copy =
         |prefix, source| format!(r#"{SECONDARY} kv_replication = {{ "{prefix}" = "{source}" }}"#);
-    let Sites { folder: _folder, home, far, home_command, .. } =
-        Sites::start("dc2", &copy("app/", "dc1"));
+    let Sites {
+        folder: _folder,
+        home,
+        far,
+        home_command,
+        ..
+    } = Sites::start("dc2", &copy("app/", "dc1"));
     eventually(home.http, "root", "PUT", "/v1/kv/app/part/a", "");
     stop(home);
-    let home = home_command.config(&copy("app/part/", "dc2")).start().unwrap();
-    await_text(far.http, "root", "/v1/operator/datacenters", "copies these keys from this one");
-    assert_eq!(send(home.http, "root", "PUT", "/v1/kv/app/part/b", "").unwrap().status, 409);
-    send(home.http, "root", "GET", "/v1/kv/app/part/a", "").unwrap().good().unwrap();
+    let home = home_command
+        .config(&copy("app/part/", "dc2"))
+        .start()
+        .unwrap();
+    await_text(
+        far.http,
+        "root",
+        "/v1/operator/datacenters",
+        "copies these keys from this one",
+    );
+    assert_eq!(
+        send(home.http, "root", "PUT", "/v1/kv/app/part/b", "")
+            .unwrap()
+            .status,
+        409
+    );
+    send(home.http, "root", "GET", "/v1/kv/app/part/a", "")
+        .unwrap()
+        .good()
+        .unwrap();
 }
 
 #[test]
 fn a_token_of_one_datacenter_rotates_its_key_and_serves_dns_without_losing_the_other() {
     let sites = Sites::start("dc2", "");
-    let (client, manager) = (sites.client.http, r#"{"Policies":[{"Name":"global-management"}]}"#);
+    let (client, manager) = (
+        sites.client.http,
+        r#"{"Policies":[{"Name":"global-management"}]}"#,
+    );
     let token = eventually(client, "root", "PUT", "/v1/acl/token", manager);
     let secret = token["SecretID"].as_str().unwrap();
     sites.register("dc2", 1, json!({}));
@@ -222,7 +337,12 @@ fn a_token_of_one_datacenter_rotates_its_key_and_serves_dns_without_losing_the_o
     }
     stop(sites.far);
     let far = sites.far_command.start().unwrap();
-    await_text(far.http, "root", "/v1/operator/keyring?local-only=true", OLD_KEY);
+    await_text(
+        far.http,
+        "root",
+        "/v1/operator/keyring?local-only=true",
+        OLD_KEY,
+    );
     eventually(client, "root", "PUT", "/v1/kv/a?dc=dc2", "");
     eventually(far.http, "root", "PUT", "/v1/kv/a?dc=dc1", "");
 }
@@ -230,13 +350,30 @@ fn a_token_of_one_datacenter_rotates_its_key_and_serves_dns_without_losing_the_o
 #[test]
 fn a_second_primary_is_reported_and_only_a_dead_datacenter_is_removed() {
     let mut sites = Sites::start("dc2", "");
-    sites.home.process.wait_for_log("there are several primary datacenters").unwrap();
+    sites
+        .home
+        .process
+        .wait_for_log("there are several primary datacenters")
+        .unwrap();
     let broken = "primary:     broken
     the primary of dc1 is dc1, and that of dc2 is dc2: set the same primary_datacenter and \
      acl.enabled on all servers, or choose one with `tribune operator promote`";
-    assert_has(&sites.command("operator datacenters", "").unwrap(), "the primary is disputed");
-    await_text(sites.home.http, "root", "/v1/agent/metrics", r#"primary_disputed","Value":1"#);
-    await_text(sites.home.http, "root", "/v1/status/problems", r#""primary-disputed""#);
+    assert_has(
+        &sites.command("operator datacenters", "").unwrap(),
+        "the primary is disputed",
+    );
+    await_text(
+        sites.home.http,
+        "root",
+        "/v1/agent/metrics",
+        r#"primary_disputed","Value":1"#,
+    );
+    await_text(
+        sites.home.http,
+        "root",
+        "/v1/status/problems",
+        r#""primary-disputed""#,
+    );
     let links = ALL_LINKS_WORK
         .replace("primary:     ok", broken)
         .replace("replication: ok", "replication: not used");
@@ -248,13 +385,28 @@ fn a_second_primary_is_reported_and_only_a_dead_datacenter_is_removed() {
 Broken: gossip from dc1 to dc3
 ";
     assert_eq!(sites.command("why datacenter", "dc3").unwrap_err(), unknown);
-    for (name, why) in [("dc1", "own datacenter"), ("dc2", "is alive"), ("dc3", "no such")] {
-        assert_has(&sites.command("operator remove-datacenter", name).unwrap_err(), why);
+    for (name, why) in [
+        ("dc1", "own datacenter"),
+        ("dc2", "is alive"),
+        ("dc3", "no such"),
+    ] {
+        assert_has(
+            &sites
+                .command("operator remove-datacenter", name)
+                .unwrap_err(),
+            why,
+        );
     }
 
     // Only from here on: such quick probes also take a server on a busy machine for failed.
     let quick = r#"gossip_wan { probe_interval = "200ms" probe_timeout = "100ms" }"#;
-    let Sites { folder, home, far, far_command, .. } = sites;
+    let Sites {
+        folder,
+        home,
+        far,
+        far_command,
+        ..
+    } = sites;
     stop(far);
     let far = far_command.config(quick).start().unwrap();
     eventually(far.http, "root", "GET", "/v1/catalog/nodes?dc=dc1", "");
@@ -278,23 +430,48 @@ fn the_primary_can_be_moved() {
         [(); 2].map(|()| eventually(sites.far.http, "root", "PUT", "/v1/acl/token", manager));
     // The first step of the manual.
     sites.await_copy("", is_current);
-    let Sites { folder: _folder, home, far, home_command, far_command, .. } = sites;
+    let Sites {
+        folder: _folder,
+        home,
+        far,
+        home_command,
+        far_command,
+        ..
+    } = sites;
     let moved = SECONDARY.replace("dc1", "dc2");
     stop(far);
     let far = far_command.config(&moved).start().unwrap();
     stop(home);
     let home = home_command.config(&moved).start().unwrap();
-    await_text(home.http, "", "/v1/acl/replication", r#""Running":true,"SourceDatacenter":"dc2""#);
+    await_text(
+        home.http,
+        "",
+        "/v1/acl/replication",
+        r#""Running":true,"SourceDatacenter":"dc2""#,
+    );
 
     let (secret, path) = (
         kept["SecretID"].as_str().unwrap(),
         format!("/v1/acl/token/{}", deleted["AccessorID"].as_str().unwrap()),
     );
     eventually(home.http, secret, "DELETE", &path, "");
-    [&far, &home].iter().for_each(|agent| await_text(agent.http, secret, &path, "ACL not found"));
-    assert_eq!(send(far.http, "", "PUT", "/v1/acl/bootstrap", "").unwrap().status, 403);
+    [&far, &home]
+        .iter()
+        .for_each(|agent| await_text(agent.http, secret, &path, "ACL not found"));
+    assert_eq!(
+        send(far.http, "", "PUT", "/v1/acl/bootstrap", "")
+            .unwrap()
+            .status,
+        403
+    );
     home.process.kill();
-    eventually(far.http, secret, "PUT", "/v1/acl/policy", r#"{"Name":"without-dc1"}"#);
+    eventually(
+        far.http,
+        secret,
+        "PUT",
+        "/v1/acl/policy",
+        r#"{"Name":"without-dc1"}"#,
+    );
 }
 
 #[test]
@@ -312,11 +489,21 @@ fn balancers_and_the_feed_use_the_wan_addresses_of_another_datacenter() {
         1,
         json!({ "TaggedAddresses": { "wan": "127.0.0.1" }, "Service": service }),
     );
-    await_text(([127, 0, 0, 1], port).into(), "", "/v1/catalog/datacenters", r#"["dc1","dc2"]"#);
+    await_text(
+        ([127, 0, 0, 1], port).into(),
+        "",
+        "/v1/catalog/datacenters",
+        r#"["dc1","dc2"]"#,
+    );
     // The tag is "end" in base64.
     let events = crate::kv::replay(sites.far.http, "topic=service:db&dc=dc1&token=root", "end");
     assert_has(&events.unwrap(), r#""Node":"n1","Address":"127.0.0.1""#);
-    assert_has(&sites.command("why service", "-datacenter=dc2 consul").unwrap(), "DNS:     in");
+    assert_has(
+        &sites
+            .command("why service", "-datacenter=dc2 consul")
+            .unwrap(),
+        "DNS:     in",
+    );
 }
 
 #[test]
@@ -324,8 +511,12 @@ fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
     let config = r#"dns_config { prefer_zone = true udp_answer_limit = 4 }
         locality { region = "eu" zone = "a" }"#;
     let (data, server) = (temp_dir(), AgentCommand::dev(program_path()));
-    let command =
-        AgentCommand::client(program_path(), "client", data.path(), std::slice::from_ref(&server));
+    let command = AgentCommand::client(
+        program_path(),
+        "client",
+        data.path(),
+        std::slice::from_ref(&server),
+    );
     let command = command.config(config);
     let (_server, agent) = (server.start().unwrap(), command.start().unwrap());
     await_text(agent.http, "", "/v1/catalog/nodes", "client");
@@ -336,11 +527,15 @@ fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
             "Service": { "Service": "db", "Meta": { "panic-threshold": "50" } },
             "Check": { "Name": check, "Status": status },
         });
-        agent.put("/v1/catalog/register", &node.to_string()).unwrap();
+        agent
+            .put("/v1/catalog/register", &node.to_string())
+            .unwrap();
     };
     let hosts = |options: &str| {
-        let found =
-            dig(command.dns(), &format!("db.service.consul A{options}")).unwrap().join("\n") + "\n";
+        let found = dig(command.dns(), &format!("db.service.consul A{options}"))
+            .unwrap()
+            .join("\n")
+            + "\n";
         Vec::from_iter((2..6).filter(|host| found.contains(&format!("A 127.0.0.{host}\n"))))
     };
     [(2, "a"), (3, "b"), (4, "far"), (5, "far")]
@@ -351,14 +546,20 @@ fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
     expect(&[2]);
     let zone_notes = || {
         let why = agent.get("/v1/agent/why/service/db").unwrap();
-        why.matches(r#"not for callers in zone \"a\" of region \"eu\""#).count()
+        why.matches(r#"not for callers in zone \"a\" of region \"eu\""#)
+            .count()
     };
     assert_eq!(zone_notes(), 3);
     assert_eq!(hosts(" +subnet=192.0.2.9/32"), [2]);
     let caller =
         json!({ "Node": "caller", "Address": "192.0.2.1", "Locality": { "Region": "us" } });
-    agent.put("/v1/catalog/register", &caller.to_string()).unwrap();
-    assert_eq!([hosts(" +subnet=192.0.2.1/32"), hosts("")], [vec![4, 5], vec![2]]);
+    agent
+        .put("/v1/catalog/register", &caller.to_string())
+        .unwrap();
+    assert_eq!(
+        [hosts(" +subnet=192.0.2.1/32"), hosts("")],
+        [vec![4, 5], vec![2]]
+    );
     set(2, "a", "c", "critical");
     expect(&[3]);
     assert_eq!(zone_notes(), 2);
@@ -367,7 +568,10 @@ fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
     set(4, "far", "c", "critical");
     expect(&[2, 3, 4, 5]);
     assert_eq!(zone_notes(), 0);
-    assert_has(&agent.get("/v1/agent/why/service/db").unwrap(), "1 of 4 instances pass");
+    assert_has(
+        &agent.get("/v1/agent/why/service/db").unwrap(),
+        "1 of 4 instances pass",
+    );
     set(2, "a", "_node_maintenance", "critical");
     expect(&[3, 4, 5]);
 }

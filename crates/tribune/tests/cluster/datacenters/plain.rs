@@ -13,12 +13,21 @@ impl PlainSites {
         let folder = temp_dir();
         let east_command = server(folder.path(), "east", "east-1");
         let east = east_command.start().expect("an agent");
-        (PlainSites { folder, east_command }, east)
+        (
+            PlainSites {
+                folder,
+                east_command,
+            },
+            east,
+        )
     }
 
     /// A server of `west` with a cluster of its own, which joins `east`.
     pub fn west(&self, node: &str) -> AgentCommand {
-        let join = format!("-retry-join-wan=127.0.0.1:{}", self.east_command.ports["serf_wan"]);
+        let join = format!(
+            "-retry-join-wan=127.0.0.1:{}",
+            self.east_command.ports["serf_wan"]
+        );
         server(self.folder.path(), "west", node).arg(join)
     }
 

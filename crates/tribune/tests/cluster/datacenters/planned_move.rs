@@ -30,14 +30,29 @@ impl Fleet {
                 let secret = advice.split_once("-secret=").expect(&advice).1.trim();
                 let template = json!([{ "TemplateName": "tribune/replication" }]);
                 let token = json!({ "SecretID": secret, "TemplatedPolicies": template });
-                eventually(primary.http, &root, "PUT", "/v1/acl/token", &token.to_string());
+                eventually(
+                    primary.http,
+                    &root,
+                    "PUT",
+                    "/v1/acl/token",
+                    &token.to_string(),
+                );
             } else {
                 let advice = run(&place, &setup);
-                advice.split_once("HTTP_TOKEN=").expect(&advice).1.trim().clone_into(&mut root);
+                advice
+                    .split_once("HTTP_TOKEN=")
+                    .expect(&advice)
+                    .1
+                    .trim()
+                    .clone_into(&mut root);
             }
             servers.push(start(&[], &folder_of(&place, ip), ip, &[]));
         }
-        Fleet { folder, root, servers }
+        Fleet {
+            folder,
+            root,
+            servers,
+        }
     }
 
     /// Starts a service in each datacenter that calls the one in the next. Returns their upstreams.
@@ -59,29 +74,50 @@ impl Fleet {
             let intention =
                 format!("/v1/connect/intentions/exact?source={name}&destination={next}");
             write(&intention, json!({ "Action": "allow" }));
-            proxies.push(proxy(server.http, &self.root, &format!("-sidecar-for={name}")));
+            proxies.push(proxy(
+                server.http,
+                &self.root,
+                &format!("-sidecar-for={name}"),
+            ));
             upstreams.push(SocketAddr::from(([127, 0, 0, 1], port)));
         }
-        upstreams.iter().for_each(|upstream| await_text(*upstream, "", "/", "GET /"));
+        upstreams
+            .iter()
+            .for_each(|upstream| await_text(*upstream, "", "/", "GET /"));
         (upstreams, proxies)
     }
 
     fn command(&self, name: &str, words: &str) -> Result<String, String> {
         let at = format!("-http-addr={} -token={}", self.servers[0].http, self.root);
-        try_run(self.folder.path(), format!("{name} {at} {words}").trim_end())
+        try_run(
+            self.folder.path(),
+            format!("{name} {at} {words}").trim_end(),
+        )
     }
 }
 
 /// A new connection through the mesh, a new policy and a new entry. Nothing is repeated.
 fn use_once(server: SocketAddr, upstream: SocketAddr, root: &str, id: &str) -> anyhow::Result<()> {
     send(upstream, "", "GET", "/", "")?.good()?;
-    send(server, root, "PUT", "/v1/acl/policy", &json!({ "Name": id }).to_string())?.good()?;
+    send(
+        server,
+        root,
+        "PUT",
+        "/v1/acl/policy",
+        &json!({ "Name": id }).to_string(),
+    )?
+    .good()?;
     let entry = json!({ "Kind": "service-defaults", "Name": id });
-    send(server, root, "PUT", "/v1/config", &entry.to_string())?.good().map(drop)
+    send(server, root, "PUT", "/v1/config", &entry.to_string())?
+        .good()
+        .map(drop)
 }
 
 #[test]
-#[cfg_attr(tribune_portable, ignore = "needs loopback addresses besides 127.0.0.1")]
+#[cfg_attr(
+    tribune_portable,
+    ignore = "needs loopback addresses besides 127.0.0.1"
+)]
 fn no_call_fails_and_no_write_is_lost() {
     let fleet = Fleet::start();
     let (upstreams, _proxies) = fleet.start_mesh();
@@ -89,7 +125,12 @@ fn no_call_fails_and_no_write_is_lost() {
     let counts = || rounds.each_ref().map(|count| count.load(Ordering::Relaxed));
     let await_rounds = || {
         let wanted = counts().map(|count| count + ROUNDS);
-        let has_them = || Ok(counts().iter().zip(wanted).all(|(count, wanted)| *count >= wanted));
+        let has_them = || {
+            Ok(counts()
+                .iter()
+                .zip(wanted)
+                .all(|(count, wanted)| *count >= wanted))
+        };
         wait_until_equal("the rounds of all users", &true, has_them).map_err(|why| why.to_string())
     };
     let (moves, failures) = std::thread::scope(|scope| {
@@ -109,20 +150,28 @@ fn no_call_fails_and_no_write_is_lost() {
             .map(|name| await_rounds().and_then(|_| fleet.command("operator promote", name)));
         let end = await_rounds();
         is_over.store(true, Ordering::Relaxed);
-        (end.map(|_| moves), users.map(|user| user.join().expect("a user")).concat())
+        (
+            end.map(|_| moves),
+            users.map(|user| user.join().expect("a user")).concat(),
+        )
     });
     assert_eq!(failures, [""; 0]);
     for (output, followers) in moves.unwrap().into_iter().zip(["north", "west"]) {
         let output = output.unwrap();
-        assert!(output.contains(followers) && !output.contains("Not following"), "{output}");
+        assert!(
+            output.contains(followers) && !output.contains("Not following"),
+            "{output}"
+        );
     }
 
     let made: usize = counts().iter().sum();
     for server in &fleet.servers {
         for list in ["/v1/acl/policies", "/v1/config/service-defaults"] {
             let read = || send(server.http, &fleet.root, "GET", list, "")?.good();
-            wait_until_equal(list, &made, || Ok(read()?.matches(r#""Name":"made-"#).count()))
-                .unwrap();
+            wait_until_equal(list, &made, || {
+                Ok(read()?.matches(r#""Name":"made-"#).count())
+            })
+            .unwrap();
         }
     }
     fleet.command("operator copies", "").unwrap();

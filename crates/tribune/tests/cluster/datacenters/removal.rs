@@ -11,11 +11,16 @@ fn a_server_that_was_down_learns_that_a_datacenter_was_removed() {
     let (sites, east) = PlainSites::start();
     let west_command = sites.west("west-1");
     let north_command = sites.west("north-1").arg("-datacenter=north");
-    let (west, north) = (west_command.start().unwrap(), north_command.start().unwrap());
+    let (west, north) = (
+        west_command.start().unwrap(),
+        north_command.start().unwrap(),
+    );
     let listed = |agent: &Agent, expected: &[&str]| {
         let names = || {
             let text = agent.get("/v1/catalog/datacenters")?;
-            Ok(serde_json::from_str::<std::collections::BTreeSet<String>>(&text)?)
+            Ok(serde_json::from_str::<std::collections::BTreeSet<String>>(
+                &text,
+            )?)
         };
         let expected = expected.iter().map(ToString::to_string).collect();
         wait_until_equal("the datacenters", &expected, names).unwrap();
@@ -36,8 +41,15 @@ fn a_server_that_was_down_learns_that_a_datacenter_was_removed() {
     assert_eq!(known.metadata().unwrap().ino(), inode);
 
     let east = sites.east_command.start().unwrap();
-    sites.command(&east, "operator remove-datacenter", "west").unwrap();
-    await_text(east.http, "", "/v1/agent/members?wan=1", r#""removed":"west""#);
+    sites
+        .command(&east, "operator remove-datacenter", "west")
+        .unwrap();
+    await_text(
+        east.http,
+        "",
+        "/v1/agent/members?wan=1",
+        r#""removed":"west""#,
+    );
     stop(east);
     let east = sites.east_command.start().unwrap();
     let north = north_command.start().unwrap();
@@ -47,6 +59,10 @@ fn a_server_that_was_down_learns_that_a_datacenter_was_removed() {
     for agent in [&east, &north] {
         listed(agent, &["east", "north", "west"]);
     }
-    let is_named = || Ok(east.get("/v1/agent/members?wan=1")?.contains(r#""removed""#));
+    let is_named = || {
+        Ok(east
+            .get("/v1/agent/members?wan=1")?
+            .contains(r#""removed""#))
+    };
     wait_until_equal("the tag", &false, is_named).unwrap();
 }

@@ -8,7 +8,13 @@ use crate::upgrades::copy_tree;
 #[ignore = "restarts the primary twice, and waits for the copies each time"]
 fn a_copy_names_the_writes_that_its_source_has_lost_and_gets_the_new_ones() {
     let config = format!(r#"{SECONDARY} kv_replication = {{ "app/" = "dc1" }}"#);
-    let Sites { folder, home, far, home_command, .. } = Sites::start("dc2", &config);
+    let Sites {
+        folder,
+        home,
+        far,
+        home_command,
+        ..
+    } = Sites::start("dc2", &config);
     let data = folder.path().join("home");
     let image = folder.path().join("image");
     let revoked = Token::create(home.http);
@@ -31,7 +37,13 @@ fn a_copy_names_the_writes_that_its_source_has_lost_and_gets_the_new_ones() {
     let home = home_command.start().unwrap();
     eventually(home.http, "root", "PUT", "/v1/kv/app/size", "large");
     for number in 0..30 {
-        eventually(home.http, "root", "PUT", "/v1/kv/other", &number.to_string());
+        eventually(
+            home.http,
+            "root",
+            "PUT",
+            "/v1/kv/other",
+            &number.to_string(),
+        );
     }
     far.process.signal(Signal::CONT).unwrap();
     await_text(far.http, "root", "/v1/kv/app/size?raw", "large");

@@ -6,7 +6,13 @@ pub(super) const INTENTION_CHECK: &str = "/v1/connect/intentions/check?source=we
 
 pub(super) fn intend(agent: SocketAddr, action: &str) {
     let path = "/v1/connect/intentions/exact?source=web&destination=db";
-    eventually(agent, "root", "PUT", path, &json!({ "Action": action }).to_string());
+    eventually(
+        agent,
+        "root",
+        "PUT",
+        path,
+        &json!({ "Action": action }).to_string(),
+    );
 }
 
 pub(super) struct Token {
@@ -22,12 +28,17 @@ impl Token {
 
     pub fn of(token: &Value) -> Token {
         let text = |field| token[field].as_str().expect(field).to_owned();
-        Token { accessor: text("AccessorID"), secret: text("SecretID") }
+        Token {
+            accessor: text("AccessorID"),
+            secret: text("SecretID"),
+        }
     }
 
     pub fn delete(&self, agent: SocketAddr) {
         let path = format!("/v1/acl/token/{}", self.accessor);
-        send(agent, "root", "DELETE", &path, "").and_then(|it| it.good()).expect("it is deleted");
+        send(agent, "root", "DELETE", &path, "")
+            .and_then(|it| it.good())
+            .expect("it is deleted");
     }
 
     pub fn works(&self, agent: SocketAddr) -> bool {

@@ -22,7 +22,11 @@ pub fn push(site: &mut Site) {
 #[track_caller]
 pub fn assert_applied(site: &Site) {
     for host in site.agents.keys() {
-        assert_eq!(version_on(site, *host).expect("one version"), site.version, "on {host}");
+        assert_eq!(
+            version_on(site, *host).expect("one version"),
+            site.version,
+            "on {host}"
+        );
     }
 }
 
@@ -42,10 +46,17 @@ pub fn bad_push(site: &mut Site) {
 }
 
 pub fn rival_push(site: &mut Site) {
-    let seen = site.send(site.entry, "GET", "kv/app/?recurse", "").expect("the keys").index();
+    let seen = site
+        .send(site.entry, "GET", "kv/app/?recurse", "")
+        .expect("the keys")
+        .index();
     push(site);
     for route in ["dry-run/kv-push", "kv-push"] {
-        site.put(409, &format!("{route}/app/?cas={seen}"), r#"[{"Key":"app/rival"}]"#);
+        site.put(
+            409,
+            &format!("{route}/app/?cas={seen}"),
+            r#"[{"Key":"app/rival"}]"#,
+        );
     }
 }
 
@@ -58,11 +69,19 @@ pub fn steps(site: &mut Site) {
 pub fn bad_steps(site: &mut Site) {
     site.new_version(BAD);
     let percent = [1, 100][site.draw(2)];
-    assert_has(&site.run(2, &format!("{PUSH} -wait -percent={percent}")), BAD);
+    assert_has(
+        &site.run(2, &format!("{PUSH} -wait -percent={percent}")),
+        BAD,
+    );
     site.put(409, "kv-undo/app/", "");
     // This token may read the keys, but no node.
-    let steps = site.run(0, &format!("kv steps -format=json -token={} app/", site.agents[&CANARY]));
-    [BAD, "n11"].iter().for_each(|hidden| assert_lacks(&steps, hidden));
+    let steps = site.run(
+        0,
+        &format!("kv steps -format=json -token={} app/", site.agents[&CANARY]),
+    );
+    [BAD, "n11"]
+        .iter()
+        .for_each(|hidden| assert_lacks(&steps, hidden));
     site.run(0, "kv purge -yes app/");
     assert_lacks(&site.run(0, "kv steps app/"), BAD);
 }
@@ -89,7 +108,11 @@ pub fn slips(site: &mut Site) {
     ] {
         assert_has(&site.run(1, line), "-all");
     }
-    for path in ["snapshot?prefx=app/", "kv-purge/?recurse=false", "kv/app/top?dry-run"] {
+    for path in [
+        "snapshot?prefx=app/",
+        "kv-purge/?recurse=false",
+        "kv/app/top?dry-run",
+    ] {
         site.put(400, path, "");
     }
 }
@@ -97,8 +120,13 @@ pub fn slips(site: &mut Site) {
 pub fn purge(site: &mut Site) {
     for key in ["secret/password", "vault/core"] {
         let [old, new] = [(); 2].map(|()| format!("secret-{}", site.draw(1 << 30)));
-        let from = site.send(site.entry, "GET", "kv/?keys", "").expect("an index").index();
-        [&old, &new].iter().for_each(|value| site.put(200, &format!("kv/{key}"), value));
+        let from = site
+            .send(site.entry, "GET", "kv/?keys", "")
+            .expect("an index")
+            .index();
+        [&old, &new]
+            .iter()
+            .for_each(|value| site.put(200, &format!("kv/{key}"), value));
         if key.starts_with("secret") {
             site.run(0, "kv purge -yes secret/");
         }
@@ -136,7 +164,10 @@ pub fn restore(site: &mut Site) {
         promises::check(site);
         site.run(
             0,
-            &format!("snapshot restore {}", word_after(&output, "tribune snapshot restore")),
+            &format!(
+                "snapshot restore {}",
+                word_after(&output, "tribune snapshot restore")
+            ),
         );
         site.version = before;
     }
@@ -164,7 +195,10 @@ pub fn replace_server(site: &mut Site) {
 /// Its block gets a token of its own.
 pub fn add_agent(site: &mut Site) {
     let host = site.agents.keys().last().map_or(CANARY, |last| last + 1);
-    let token = word_after(&site.run(0, "acl token create -policy-name=reader"), "SecretID:");
+    let token = word_after(
+        &site.run(0, "acl token create -policy-name=reader"),
+        "SecretID:",
+    );
     site.agents.insert(host, token);
     site.boot(host);
 }
@@ -204,9 +238,15 @@ pub fn login(site: &mut Site) {
         "acl/auth-method",
         &json!({ "Name": "m", "Type": "jwt", "Config": config }).to_string(),
     );
-    site.run(0, "acl binding-rule create -method=m -bind-type=policy -bind-name=reader");
+    site.run(
+        0,
+        "acl binding-rule create -method=m -bind-type=policy -bind-name=reader",
+    );
     std::fs::write(site.path("jwt"), issuer.sign("ES256", &json!({}))).expect("a file");
-    site.run(0, "login -method=m -bearer-token-file=jwt -token-sink-file=login.token");
+    site.run(
+        0,
+        "login -method=m -bearer-token-file=jwt -token-sink-file=login.token",
+    );
     site.avoid(site.entry);
     let read = "kv get -token-file=login.token app/top";
     assert_has(&site.run(0, read), &site.version);
@@ -220,10 +260,13 @@ pub fn expiring_token(site: &mut Site) {
         &site.run(0, "acl token create -policy-name=reader -expires-ttl=1m"),
         "SecretID:",
     );
-    site.expiring.push((token.clone(), Instant::now() + Duration::from_secs(61)));
+    site.expiring
+        .push((token.clone(), Instant::now() + Duration::from_secs(61)));
     let hosts = Vec::from_iter(site.running.keys().copied());
-    wait_until_equal("the token works", &hosts, || promises::hosts_that_accept(site, &token))
-        .expect("in time");
+    wait_until_equal("the token works", &hosts, || {
+        promises::hosts_that_accept(site, &token)
+    })
+    .expect("in time");
     backup(site);
 }
 

@@ -72,7 +72,9 @@ fn with_full_disk(site: &mut Site, host: u8, work: impl FnOnce(&mut Site)) {
     let mut filler = File::create(&path).expect("a file");
     io::copy(&mut io::repeat(0), &mut filler).expect_err("the disk is small");
     let free = 4096 * site.draw(30) as u64;
-    filler.set_len(filler.metadata().expect("its length").len() - free).expect("less");
+    filler
+        .set_len(filler.metadata().expect("its length").len() - free)
+        .expect("less");
     work(site);
     fs::remove_file(path).expect("it is there");
 }

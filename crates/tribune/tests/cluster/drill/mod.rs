@@ -56,8 +56,11 @@ const STEPS: &[Step] = &[
 fn the_promises_hold_after_any_actions_and_faults() {
     let end = Instant::now() + Duration::from_secs(env_number("DRILL_SECONDS", 60));
     let chosen = std::env::var("DRILL_STEPS").ok();
-    let is_chosen =
-        |(name, _): &&Step| chosen.iter().all(|all| all.split(',').any(|it| it == *name));
+    let is_chosen = |(name, _): &&Step| {
+        chosen
+            .iter()
+            .all(|all| all.split(',').any(|it| it == *name))
+    };
     for seed in (env_number("SEED", 1)..).take_while(|_| Instant::now() < end) {
         println!("SEED={seed}");
         let mut steps = Vec::from_iter(STEPS.iter().filter(is_chosen));
@@ -65,7 +68,10 @@ fn the_promises_hold_after_any_actions_and_faults() {
         let mut site = Site::start(seed);
         while !steps.is_empty() {
             let (name, step) = steps.swap_remove(site.draw(steps.len()));
-            println!("SEED={seed} {name}, {:.0?} before the end", end - Instant::now());
+            println!(
+                "SEED={seed} {name}, {:.0?} before the end",
+                end - Instant::now()
+            );
             step(&mut site);
             promises::check(&site);
             datacenter::allow_differences(&mut site, false);

@@ -135,7 +135,9 @@ impl Site {
                 .mode(0o600)
                 .open(&private)
                 .expect("a file");
-            chown(private, Some(OWNER), None).map(|()| disk).expect("root")
+            chown(private, Some(OWNER), None)
+                .map(|()| disk)
+                .expect("root")
         });
         let role = match self.agents.get(&host) {
             None => format!("-config-dir=out/server-{address}").replace('.', "-"),
@@ -168,7 +170,10 @@ impl Site {
 
     /// Writes the files of a new version to `source`.
     pub fn new_version(&mut self, kind: &str) -> String {
-        let (version, source) = (format!("{kind}-{}", self.draw(1 << 30)), self.path("source"));
+        let (version, source) = (
+            format!("{kind}-{}", self.draw(1 << 30)),
+            self.path("source"),
+        );
         let _ = fs::remove_dir_all(&source);
         for name in files(&version) {
             fs::create_dir_all(source.join(&name).parent().expect("a parent")).expect("a folder");
@@ -183,7 +188,10 @@ impl Site {
         run.args(line.split(' '))
             .current_dir(self.folder.path())
             .env("CONSUL_HTTP_TOKEN", &self.token);
-        run.env("CONSUL_HTTP_ADDR", format!("{}:8500", self.address(self.entry)));
+        run.env(
+            "CONSUL_HTTP_ADDR",
+            format!("{}:8500", self.address(self.entry)),
+        );
         Process::spawn(line, &mut run, None).expect("it starts")
     }
 
@@ -218,7 +226,9 @@ impl Site {
     }
 
     pub fn get(&self, host: u8, path: &str) -> Result<Value> {
-        Ok(serde_json::from_str(&self.send(host, "GET", path, "")?.good()?)?)
+        Ok(serde_json::from_str(
+            &self.send(host, "GET", path, "")?.good()?,
+        )?)
     }
 
     #[track_caller]
@@ -231,11 +241,18 @@ impl Site {
 /// The names of a version's files, in order. Each contains the version.
 pub fn files(version: &str) -> Vec<String> {
     let common = (10..40).map(|number| format!("common/{number}"));
-    common.chain([format!("only/{}/file", word_after(version, "-")), "top".to_owned()]).collect()
+    common
+        .chain([
+            format!("only/{}/file", word_after(version, "-")),
+            "top".to_owned(),
+        ])
+        .collect()
 }
 
 #[track_caller]
 pub fn word_after(text: &str, start: &str) -> String {
-    let word = text.split_once(start).and_then(|(_, rest)| rest.split_whitespace().next());
+    let word = text
+        .split_once(start)
+        .and_then(|(_, rest)| rest.split_whitespace().next());
     word.expect(text).to_owned()
 }

@@ -13,7 +13,9 @@ const CONFIG: &str = r#"paths_relative_to_file = true server = true bootstrap_ex
 #[test]
 #[ignore = "needs root, openssl, keytool, vault and jq"]
 fn each_kind_of_chain_forms_a_cluster_or_is_refused_with_its_reason() {
-    let rows = include_str!("chains.txt").lines().filter(|it| !it.starts_with('#'));
+    let rows = include_str!("chains.txt")
+        .lines()
+        .filter(|it| !it.starts_with('#'));
     let failures = Vec::from_iter(rows.filter_map(|row| {
         let (reason, recipe) = row.split_once(" | ").expect(row);
         let found = try_chain(temp_dir().path(), recipe).unwrap_or_else(|why| why);
@@ -34,8 +36,11 @@ fn try_chain(dir: &Path, recipe: &str) -> Result<String, String> {
     if !made.status.success() {
         return Err(String::from_utf8_lossy(&made.stderr).into_owned());
     }
-    std::fs::write(dir.join("agent.hcl"), format!("{CONFIG} {STRICT} data_dir = \"data\""))
-        .expect("a file");
+    std::fs::write(
+        dir.join("agent.hcl"),
+        format!("{CONFIG} {STRICT} data_dir = \"data\""),
+    )
+    .expect("a file");
     try_run(dir, "validate agent.hcl")?;
     let servers = [1, 2].map(|host| {
         let (ip, data) = (Ipv4Addr::new(127, 0, 41, host), dir.join(format!("{host}")));

@@ -8,14 +8,21 @@ fn the_command_answers_as_recorded_and_the_keys_outlast_a_restart() {
     let dir = temp_dir();
     let server = crate::server(dir.path()).arg(format!("-encrypt={OLD_KEY}"));
     let agent = crate::start(&server);
-    let keyring =
-        |words: &str| try_run(dir.path(), &format!("keyring -http-addr={} {words}", server.http()));
+    let keyring = |words: &str| {
+        try_run(
+            dir.path(),
+            &format!("keyring -http-addr={} {words}", server.http()),
+        )
+    };
     // Consul lists keys in any order.
     let sorted =
         |text: &str| std::collections::BTreeSet::from_iter(text.lines().map(str::to_owned));
     for exchange in include_str!("keyring.txt").split("$ keyring ").skip(1) {
-        let [words, code, expected] =
-            exchange.splitn(3, '\n').collect::<Vec<_>>().try_into().unwrap();
+        let [words, code, expected] = exchange
+            .splitn(3, '\n')
+            .collect::<Vec<_>>()
+            .try_into()
+            .unwrap();
         let found = keyring(words);
         assert_eq!(found.is_ok(), code == "exit 0", "{words}: {found:?}");
         assert_eq!(

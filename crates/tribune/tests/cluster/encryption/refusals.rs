@@ -8,7 +8,9 @@ use super::*;
 fn make_expired(folder: &Path) {
     let ca = std::fs::read_to_string(folder.join("consul-agent-ca.pem")).expect("a file");
     let mut convert = command("openssl");
-    convert.args(["pkey", "-in", "consul-agent-ca-key.pem"]).current_dir(folder);
+    convert
+        .args(["pkey", "-in", "consul-agent-ca-key.pem"])
+        .current_dir(folder);
     let pkcs8 = convert.output().expect("openssl").stdout;
     let ca_key = KeyPair::from_pem(&String::from_utf8_lossy(&pkcs8)).expect("a key");
     let issuer = Issuer::from_ca_cert_pem(&ca, ca_key).expect("a CA");
@@ -34,27 +36,57 @@ fn both_sides_log_why_a_peer_is_refused() {
     make_expired(ca);
     let first = server(ca, &show(ca, "server-consul-0"));
     let mut running = crate::start(&first);
-    let (good, command) = (show(ca, "client-consul-0"), "tribune tls cert create -server -dc=dc1");
+    let (good, command) = (
+        show(ca, "client-consul-0"),
+        "tribune tls cert create -server -dc=dc1",
+    );
     let as_server = format!("{good} server = true {STRICT}");
     // The settings of the peer, and what it and the server log.
     let cases = [
         (
             show(other, "client-consul-0"),
-            ["of this agent is from an unknown CA", "of the agent is from an unknown CA"],
+            [
+                "of this agent is from an unknown CA",
+                "of the agent is from an unknown CA",
+            ],
         ),
         (
             good.clone() + &trust(other),
-            ["of the server is from an unknown CA", "of this server is from an unknown CA"],
+            [
+                "of the server is from an unknown CA",
+                "of this server is from an unknown CA",
+            ],
         ),
-        (show(ca, "expired"), ["of this agent has expired", "of the agent has expired"]),
+        (
+            show(ca, "expired"),
+            ["of this agent has expired", "of the agent has expired"],
+        ),
         (
             format!("{good} domain = \"corp\""),
-            ["of the server lacks the name server.dc1.corp", "of this server lacks the name"],
+            [
+                "of the server lacks the name server.dc1.corp",
+                "of this server lacks the name",
+            ],
         ),
-        (as_server, ["of this agent lacks the name server.dc1.consul", command]),
-        (String::new(), ["this agent has no certificate", "the agent has no certificate"]),
-        ("auto_encrypt { tls = true }".to_owned(), ["set auto_encrypt.allow_tls"; 2]),
-        (format!("{good} encrypt = {OLD_KEY:?}"), ["has a different gossip key"; 2]),
+        (
+            as_server,
+            ["of this agent lacks the name server.dc1.consul", command],
+        ),
+        (
+            String::new(),
+            [
+                "this agent has no certificate",
+                "the agent has no certificate",
+            ],
+        ),
+        (
+            "auto_encrypt { tls = true }".to_owned(),
+            ["set auto_encrypt.allow_tls"; 2],
+        ),
+        (
+            format!("{good} encrypt = {OLD_KEY:?}"),
+            ["has a different gossip key"; 2],
+        ),
     ];
     for (number, (config, [own_cause, servers_cause])) in cases.into_iter().enumerate() {
         let name = format!("peer{number}");
@@ -64,14 +96,23 @@ fn both_sides_log_why_a_peer_is_refused() {
             &ca.join(&name),
             std::slice::from_ref(&first),
         );
-        let config =
-            format!("{}verify_server_hostname = true encrypt = {NEW_KEY:?}\n{config}", trust(ca));
+        let config = format!(
+            "{}verify_server_hostname = true encrypt = {NEW_KEY:?}\n{config}",
+            trust(ca)
+        );
         let mut peer = peer.config(&config).spawn().unwrap();
         peer.process.wait_for_log(own_cause).unwrap();
         running.process.wait_for_log(servers_cause).unwrap();
         assert!(peer.get("/v1/kv/first?stale").is_err(), "{name}");
     }
-    assert_eq!(running.get("/v1/status/peers").unwrap().matches(':').count(), 1);
+    assert_eq!(
+        running
+            .get("/v1/status/peers")
+            .unwrap()
+            .matches(':')
+            .count(),
+        1
+    );
 }
 
 #[test]
@@ -81,10 +122,19 @@ fn a_certificate_needs_the_right_for_its_node_and_is_renewed_while_the_root_rota
     make_ca(ca);
     let signs = r#"auto_encrypt { allow_tls = true }
         connect { ca_config { leaf_cert_ttl = "10s" root_cert_ttl = "20s" } }"#;
-    let first = server(ca, &format!("{}{CLOSED}\n{signs}", show(ca, "server-consul-0")));
+    let first = server(
+        ca,
+        &format!("{}{CLOSED}\n{signs}", show(ca, "server-consul-0")),
+    );
     let _running = first.start().unwrap();
     let token = json!({ "NodeIdentities": [{ "NodeName": "a", "Datacenter": "dc1" }] });
-    let token = eventually(first.http(), "root", "PUT", "/v1/acl/token", &token.to_string());
+    let token = eventually(
+        first.http(),
+        "root",
+        "PUT",
+        "/v1/acl/token",
+        &token.to_string(),
+    );
     let client = |name: &str, more: &str| {
         let client = AgentCommand::client(
             program_path(),
@@ -92,8 +142,10 @@ fn a_certificate_needs_the_right_for_its_node_and_is_renewed_while_the_root_rota
             &temp_dir().path().join(name),
             std::slice::from_ref(&first),
         );
-        let config =
-            format!("encrypt = {NEW_KEY:?} acl {{ tokens {{ agent = {} }} }}", token["SecretID"]);
+        let config = format!(
+            "encrypt = {NEW_KEY:?} acl {{ tokens {{ agent = {} }} }}",
+            token["SecretID"]
+        );
         let client = client.arg(format!("-data-dir={}", ca.join(name).display()));
         client
             .config(&trust(ca))
@@ -101,14 +153,20 @@ fn a_certificate_needs_the_right_for_its_node_and_is_renewed_while_the_root_rota
             .config(&format!("auto_encrypt {{ tls = true {more} }}"))
     };
     let mut refused = client("b", "").spawn().unwrap();
-    refused.process.wait_for_log("lacks permission 'node:write' on \"b\"").unwrap();
+    refused
+        .process
+        .wait_for_log("lacks permission 'node:write' on \"b\"")
+        .unwrap();
     let allowed = client("a", "").start().unwrap();
     let issued = || {
         eventually(allowed.http, "root", "GET", "/v1/operator/certificates", "")["Certificates"][1]
             .take()
     };
     let before = issued();
-    assert_eq!((&before["Usage"], &before["Status"]), (&json!("auto_encrypt"), &json!("ok")));
+    assert_eq!(
+        (&before["Usage"], &before["Status"]),
+        (&json!("auto_encrypt"), &json!("ok"))
+    );
     wait_until_equal("a certificate of the next root", &false, || {
         Ok(issued()["Issuer"] == before["Issuer"])
     })
@@ -118,13 +176,21 @@ fn a_certificate_needs_the_right_for_its_node_and_is_renewed_while_the_root_rota
     assert!(!problems.to_string().contains("ca-expiring"), "{problems}");
     let issuer = before["Issuer"].as_str().unwrap();
     let is_trusted = || {
-        Ok(send(first.http(), "root", "GET", "/v1/operator/certificates", "")?
-            .text()
-            .contains(issuer))
+        Ok(
+            send(first.http(), "root", "GET", "/v1/operator/certificates", "")?
+                .text()
+                .contains(issuer),
+        )
     };
     wait_until_equal("the end of the overlap", &false, is_trusted).unwrap();
     crate::stop(allowed);
-    eventually(client("a", "").start().unwrap().http, "root", "PUT", "/v1/kv/again", "1");
+    eventually(
+        client("a", "").start().unwrap().http,
+        "root",
+        "PUT",
+        "/v1/kv/again",
+        "1",
+    );
 }
 
 #[test]
@@ -135,15 +201,31 @@ fn a_certificate_that_ends_soon_is_shown_everywhere_until_it_is_replaced() {
     make_ca(ca);
     run(ca, "tls cert create -server -days=7");
     let mut agent = crate::start(&server(ca, &show(ca, "server-consul-1")));
-    agent.process.wait_for_log("a certificate expires in 7 days").unwrap();
-    await_text(agent.http, "", "/v1/health/node/node1", "reachable; a certificate expires on 2");
+    agent
+        .process
+        .wait_for_log("a certificate expires in 7 days")
+        .unwrap();
+    await_text(
+        agent.http,
+        "",
+        "/v1/health/node/node1",
+        "reachable; a certificate expires on 2",
+    );
     await_text(agent.http, "", "/v1/agent/metrics", "certificate.expiry");
-    let list = || run(ca, &format!("operator certificates -http-addr={}", agent.http));
+    let list = || {
+        run(
+            ca,
+            &format!("operator certificates -http-addr={}", agent.http),
+        )
+    };
     assert!(list().contains("expires soon"), "{}", list());
 
     std::fs::write(ca.join("dc1-server-consul-1.pem"), "damaged").unwrap();
     let refused = agent.put("/v1/agent/reload", "").unwrap_err();
-    assert!(format!("{refused:#}").contains("dc1-server-consul-1.pem"), "{refused:#}");
+    assert!(
+        format!("{refused:#}").contains("dc1-server-consul-1.pem"),
+        "{refused:#}"
+    );
     assert!(list().contains("expires soon"), "the old one stays");
     // As an editor of Windows saves them.
     let reload_with = |name: &str| {
@@ -173,7 +255,11 @@ fn validate_warns_of_a_certificate_that_is_not_for_a_server() {
         );
         std::fs::write(dir.path().join("agent.hcl"), config).expect("a file");
         let output = run(dir.path(), "validate agent.hcl");
-        assert_eq!(output.contains("lacks the name server.dc1.consul"), warns, "{output}");
+        assert_eq!(
+            output.contains("lacks the name server.dc1.consul"),
+            warns,
+            "{output}"
+        );
     }
 }
 
@@ -184,8 +270,10 @@ fn a_client_agent_that_comes_before_the_bootstrap_causes_no_warning() {
     make_ca(ca);
     let secret = "5c1a0e52-7d0b-4a51-9f55-0d1f6f4b7c11";
     let closed = r#"acl { enabled = true default_policy = "deny" }"#;
-    let signs =
-        format!("{}{closed}\nauto_encrypt {{ allow_tls = true }}", show(ca, "server-consul-0"));
+    let signs = format!(
+        "{}{closed}\nauto_encrypt {{ allow_tls = true }}",
+        show(ca, "server-consul-0")
+    );
     let first = server(ca, &signs);
     let mut running = first.start().unwrap();
     let config = format!(
@@ -193,14 +281,33 @@ fn a_client_agent_that_comes_before_the_bootstrap_causes_no_warning() {
          auto_encrypt {{ tls = true }}",
         trust(ca)
     );
-    let client =
-        AgentCommand::client(program_path(), "a", &ca.join("a"), std::slice::from_ref(&first));
+    let client = AgentCommand::client(
+        program_path(),
+        "a",
+        &ca.join("a"),
+        std::slice::from_ref(&first),
+    );
     let mut client = client.config(&config).spawn().unwrap();
-    running.process.wait_for_log("waits for `tribune acl bootstrap`").unwrap();
-    client.process.wait_for_log("waits for its first certificate").unwrap();
-    running.put("/v1/acl/bootstrap", &json!({ "BootstrapSecret": secret }).to_string()).unwrap();
+    running
+        .process
+        .wait_for_log("waits for `tribune acl bootstrap`")
+        .unwrap();
+    client
+        .process
+        .wait_for_log("waits for its first certificate")
+        .unwrap();
+    running
+        .put(
+            "/v1/acl/bootstrap",
+            &json!({ "BootstrapSecret": secret }).to_string(),
+        )
+        .unwrap();
     client.wait_until_ready().unwrap();
-    assert!(!running.process.log().contains("refused a client"), "{}", running.process.log());
+    assert!(
+        !running.process.log().contains("refused a client"),
+        "{}",
+        running.process.log()
+    );
     let log = client.process.log();
     let is_about_it =
         |line: &&str| line.contains("cannot get") || line.contains("No cluster leader");

@@ -19,7 +19,9 @@ struct Machine {
 
 impl Machine {
     fn ask(&self, method: &str, path: &str, body: &str) -> String {
-        send(self.command.http(), "", method, path, body).and_then(|it| it.good()).expect(path)
+        send(self.command.http(), "", method, path, body)
+            .and_then(|it| it.good())
+            .expect(path)
     }
 
     /// Returns the number of requests.
@@ -28,7 +30,10 @@ impl Machine {
         while !ends.load(Ordering::Relaxed) {
             let _running = self.agent.read();
             self.ask("PUT", &key, &requests.to_string());
-            assert_eq!(self.ask("GET", &format!("{key}?raw"), ""), requests.to_string());
+            assert_eq!(
+                self.ask("GET", &format!("{key}?raw"), ""),
+                requests.to_string()
+            );
             let service = json!({ "Name": "web", "Port": requests % 1000 });
             self.ask("PUT", "/v1/agent/service/register", &service.to_string());
             self.ask("GET", "/v1/health/service/web?stale", "");
@@ -67,8 +72,9 @@ fn start(folder: &Path) -> Vec<Machine> {
     let servers = AgentCommand::cluster(&program, folder, 3);
     let clients =
         ["a", "b"].map(|name| AgentCommand::client(&program, name, &folder.join(name), &servers));
-    let certificates =
-        [Some("server-consul-0"); 3].into_iter().chain([Some("client-consul-0"), None]);
+    let certificates = [Some("server-consul-0"); 3]
+        .into_iter()
+        .chain([Some("client-consul-0"), None]);
     let machine = |(command, certificate): (AgentCommand, _)| {
         let file = folder.join(format!("{}.hcl", command.http().port()));
         std::fs::write(&file, "").expect("a file");
@@ -76,10 +82,19 @@ fn start(folder: &Path) -> Vec<Machine> {
         let command =
             command.config("performance { raft_multiplier = 3 rpc_hold_timeout = \"20s\" }");
         let command = command.arg(format!("-config-file={}", file.display()));
-        Machine { agent: command.spawn().ok().into(), command, file, certificate }
+        Machine {
+            agent: command.spawn().ok().into(),
+            command,
+            file,
+            certificate,
+        }
     };
-    let machines: Vec<_> =
-        servers.into_iter().chain(clients).zip(certificates).map(machine).collect();
+    let machines: Vec<_> = servers
+        .into_iter()
+        .chain(clients)
+        .zip(certificates)
+        .map(machine)
+        .collect();
     for machine in &machines {
         eventually(machine.command.http(), "", "PUT", "/v1/kv/first", "1");
     }
@@ -91,12 +106,19 @@ fn start(folder: &Path) -> Vec<Machine> {
 fn a_cluster_under_load_is_encrypted_and_changes_its_keys_without_a_failed_request() {
     let (dir, ends) = (temp_dir(), AtomicBool::new(false));
     let [old, new, both] = ["old", "new", "both"].map(|name| dir.path().join(name));
-    [&old, &new, &both].into_iter().for_each(|folder| make_ca(folder));
+    [&old, &new, &both]
+        .into_iter()
+        .for_each(|folder| make_ca(folder));
     let cas = [&old, &new].map(|folder| std::fs::read(folder.join("consul-agent-ca.pem")).unwrap());
     std::fs::write(both.join("consul-agent-ca.pem"), cas.concat()).unwrap();
     let machines = start(dir.path());
     let http = machines[4].command.http();
-    await_text(http, "", "/v1/operator/autopilot/health", "\"FailureTolerance\":1");
+    await_text(
+        http,
+        "",
+        "/v1/operator/autopilot/health",
+        "\"FailureTolerance\":1",
+    );
     let reload = |trusted: &Path, signer: &Path, more: &str| {
         for machine in &machines {
             machine.configure(trusted, signer, more);
@@ -104,8 +126,10 @@ fn a_cluster_under_load_is_encrypted_and_changes_its_keys_without_a_failed_reque
         }
     };
     std::thread::scope(|scope| {
-        let programs: Vec<_> =
-            machines[2..].iter().map(|it| scope.spawn(|| it.work(&ends))).collect();
+        let programs: Vec<_> = machines[2..]
+            .iter()
+            .map(|it| scope.spawn(|| it.work(&ends)))
+            .collect();
         let stop = StopOnDrop(&ends);
         for machine in &machines {
             machine.configure(
@@ -116,23 +140,36 @@ fn a_cluster_under_load_is_encrypted_and_changes_its_keys_without_a_failed_reque
             machine.restart();
         }
         let term = machines[2].term();
-        reload(&old, &old, "encrypt_verify_incoming = false verify_server_hostname = true");
+        reload(
+            &old,
+            &old,
+            "encrypt_verify_incoming = false verify_server_hostname = true",
+        );
         reload(&old, &old, STRICT);
         for (trusted, signer) in [(&both, &old), (&both, &new), (&new, &new)] {
             reload(trusted, signer, STRICT);
         }
-        let rotated = run(&old, &format!("operator certificates -rotate -http-addr={http}"));
+        let rotated = run(
+            &old,
+            &format!("operator certificates -rotate -http-addr={http}"),
+        );
         assert!(!rotated.contains("\\n"), "{rotated}");
         for (action, key) in [("install", NEW_KEY), ("use", NEW_KEY), ("remove", OLD_KEY)] {
             run(&old, &format!("keyring -http-addr={http} -{action}={key}"));
         }
         let list = run(&old, &format!("keyring -http-addr={http} -list"));
-        assert!(list.ends_with(&format!("dc1 (LAN):\n  {NEW_KEY} [5/5]\n")), "{list}");
+        assert!(
+            list.ends_with(&format!("dc1 (LAN):\n  {NEW_KEY} [5/5]\n")),
+            "{list}"
+        );
         assert_eq!(machines[2].term(), term, "no election after the restarts");
         // Its configuration still has the old key.
         machines[4].restart();
         drop(stop);
-        let requests: usize = programs.into_iter().map(|program| program.join().unwrap()).sum();
+        let requests: usize = programs
+            .into_iter()
+            .map(|program| program.join().unwrap())
+            .sum();
         println!("{requests} requests, none failed");
     });
 }

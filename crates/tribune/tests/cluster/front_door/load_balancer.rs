@@ -24,13 +24,19 @@ fn ask_by_http1(address: SocketAddr, answered: &AtomicUsize) {
 /// Asks on one connection until the balancer accepts no further streams.
 #[tokio::main(flavor = "current_thread")]
 async fn ask_by_http2(address: SocketAddr, answered: &AtomicUsize) {
-    let stream = tokio::net::TcpStream::connect(address).await.expect("a connection");
+    let stream = tokio::net::TcpStream::connect(address)
+        .await
+        .expect("a connection");
     stream.set_nodelay(true).expect("a socket");
     let (sender, connection) = h2::client::handshake(stream).await.expect("HTTP/2");
     tokio::spawn(connection);
     while let Ok(mut sender) = sender.clone().ready().await {
-        let request = hyper::Request::get(format!("http://web{PATH}")).body(()).expect("a request");
-        let Ok((answer, _)) = sender.send_request(request, true) else { return };
+        let request = hyper::Request::get(format!("http://web{PATH}"))
+            .body(())
+            .expect("a request");
+        let Ok((answer, _)) = sender.send_request(request, true) else {
+            return;
+        };
         let mut answer = match answer.await {
             Err(error) if error.reason() == Some(h2::Reason::NO_ERROR) => return,
             answer => answer.expect("an answer"),
@@ -46,7 +52,10 @@ async fn ask_by_http2(address: SocketAddr, answered: &AtomicUsize) {
 #[test]
 fn no_request_fails_while_the_agent_of_a_balancer_is_reloaded_and_stopped() {
     let (dir, instance) = (temp_dir(), start(&AgentCommand::dev(program_path())));
-    let (address, port) = (SocketAddr::from(([127, 0, 0, 1], free_port())), instance.http.port());
+    let (address, port) = (
+        SocketAddr::from(([127, 0, 0, 1], free_port())),
+        instance.http.port(),
+    );
     let file = dir.path().join("balancer.hcl");
     let configure = |retries: u32| {
         let text = format!(
@@ -62,14 +71,23 @@ fn no_request_fails_while_the_agent_of_a_balancer_is_reloaded_and_stopped() {
     wait_until_equal("an instance", &200, status).expect("the balancer works");
     let answered: [AtomicUsize; 8] = Default::default();
     scope(|threads| {
-        for (count, ask) in answered.iter().zip([ask_by_http1, ask_by_http2].into_iter().cycle()) {
+        for (count, ask) in answered
+            .iter()
+            .zip([ask_by_http1, ask_by_http2].into_iter().cycle())
+        {
             threads.spawn(move || ask(address, count));
         }
         for retries in 1..=4 {
             configure(retries);
             agent.put("/v1/agent/reload", "").expect("a reload");
-            answered.iter().for_each(|count| count.store(0, Ordering::Relaxed));
-            let all_ask = || Ok(answered.iter().all(|count| count.load(Ordering::Relaxed) > 20));
+            answered
+                .iter()
+                .for_each(|count| count.store(0, Ordering::Relaxed));
+            let all_ask = || {
+                Ok(answered
+                    .iter()
+                    .all(|count| count.load(Ordering::Relaxed) > 20))
+            };
             wait_until_equal("answers", &true, all_ask).expect("each connection goes on");
         }
         stop(agent);

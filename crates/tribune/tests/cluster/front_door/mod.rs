@@ -25,12 +25,18 @@ fn instance(name: &'static str) -> u16 {
         while let Some(first) = lines.next() {
             lines.by_ref().find(String::is_empty);
             let body = format!("{name} {}", first.split(' ').nth(1).unwrap_or_default());
-            let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            let answer = format!(
+                "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            );
             let _ = (&stream).write_all(answer.as_bytes());
         }
     };
     spawn(move || {
-        listener.incoming().flatten().for_each(|stream| drop(spawn(move || serve(stream))))
+        listener
+            .incoming()
+            .flatten()
+            .for_each(|stream| drop(spawn(move || serve(stream))))
     });
     port
 }
@@ -44,7 +50,9 @@ fn definition(name: &str, port: u16, tags: &[&str]) -> Value {
 }
 
 fn register(agent: &Agent, service: &Value) {
-    agent.put("/v1/agent/service/register", &service.to_string()).expect("a registration");
+    agent
+        .put("/v1/agent/service/register", &service.to_string())
+        .expect("a registration");
 }
 
 fn from_tags(address: SocketAddr) -> String {
@@ -54,7 +62,11 @@ fn from_tags(address: SocketAddr) -> String {
 /// The body of a good response, or else its status.
 fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
     let answer = Connection::open(address)?.send("GET", path, b"")?;
-    Ok(if answer.status == 200 { answer.text() } else { answer.status.to_string() })
+    Ok(if answer.status == 200 {
+        answer.text()
+    } else {
+        answer.status.to_string()
+    })
 }
 
 #[track_caller]
@@ -64,9 +76,15 @@ fn await_answer(address: SocketAddr, path: &str, expected: &str) {
 
 /// The exit code and the output of a command.
 fn run(words: &[&str]) -> (Option<i32>, String) {
-    let output = program(words).stderr(Stdio::piped()).output().expect("the command");
+    let output = program(words)
+        .stderr(Stdio::piped())
+        .output()
+        .expect("the command");
     let text = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&text).into_owned())
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&text).into_owned(),
+    )
 }
 
 fn start_lb(agent: SocketAddr, flags: &[&str]) -> Process {
@@ -91,7 +109,10 @@ fn under_load(address: SocketAddr, path: &str, changes: impl FnOnce(&dyn Fn())) 
         let load = threads.spawn(|| {
             let mut connection = Connection::open(address).expect("a connection");
             while !is_over.load(Ordering::Relaxed) {
-                connection.send("GET", path, b"").and_then(|it| it.good()).expect("an answer");
+                connection
+                    .send("GET", path, b"")
+                    .and_then(|it| it.good())
+                    .expect("an answer");
                 answered.fetch_add(1, Ordering::Relaxed);
             }
         });
@@ -109,8 +130,15 @@ fn a_tag_becomes_a_route_that_the_commands_explain() {
     let address = new_address();
     let agent = start(&AgentCommand::dev(program_path()).config(&from_tags(address)));
     let rule = "traefik.http.routers.api.rule=PathPrefix(`/api`)";
-    register(&agent, &definition("api", instance("api"), &["traefik.enable=true", rule]));
-    let tags = ["urlprefix-/$DC strip=/dc1", "urlprefix-/dc1/admin auth=staff", "urlprefix-/"];
+    register(
+        &agent,
+        &definition("api", instance("api"), &["traefik.enable=true", rule]),
+    );
+    let tags = [
+        "urlprefix-/$DC strip=/dc1",
+        "urlprefix-/dc1/admin auth=staff",
+        "urlprefix-/",
+    ];
     let mut web = definition("web", instance("web"), &tags);
     web["Check"] = json!({ "TTL": "1h", "Status": "passing" });
     register(&agent, &web);
@@ -120,8 +148,14 @@ fn a_tag_becomes_a_route_that_the_commands_explain() {
 
     let at = format!("-http-addr={}", agent.http);
     let (code, routes) = run(&["lb", "routes", &at]);
-    assert!(code == Some(0) && routes.contains(r#"router "api" of "api""#), "{routes}");
-    assert!(routes.contains(r#"has no "staff"; the route is closed"#), "{routes}");
+    assert!(
+        code == Some(0) && routes.contains(r#"router "api" of "api""#),
+        "{routes}"
+    );
+    assert!(
+        routes.contains(r#"has no "staff"; the route is closed"#),
+        "{routes}"
+    );
     let (_, found) = run(&["lb", "routes", &at, "-search=ROUTER", "-format=json"]);
     let found: Value = serde_json::from_str(&found).expect("JSON");
     assert_eq!(
@@ -129,13 +163,23 @@ fn a_tag_becomes_a_route_that_the_commands_explain() {
         (&json!(1), &json!("api"))
     );
     let (code, why) = run(&["why", "url", &at, "http://t/dc1/a"]);
-    assert!(code == Some(0) && why.contains("becomes /a") && why.contains("web on "), "{why}");
+    assert!(
+        code == Some(0) && why.contains("becomes /a") && why.contains("web on "),
+        "{why}"
+    );
 
-    agent.put("/v1/agent/check/fail/service:web", "").expect("a failure");
+    agent
+        .put("/v1/agent/check/fail/service:web", "")
+        .expect("a failure");
     await_answer(address, "/dc1/a", "503");
     let (code, why) = run(&["why", "url", &at, "http://t/dc1/a"]);
-    assert!(code == Some(1) && why.contains("service:web is critical"), "{why}");
-    agent.put("/v1/agent/service/deregister/web", "").expect("a deregistration");
+    assert!(
+        code == Some(1) && why.contains("service:web is critical"),
+        "{why}"
+    );
+    agent
+        .put("/v1/agent/service/deregister/web", "")
+        .expect("a deregistration");
     await_answer(address, "/dc1/a", "404");
 }
 
@@ -154,7 +198,10 @@ fn why_url_finds_the_instances_of_the_service_that_a_host_names() {
         ("http://web.example.org/", 1, "404"),
     ] {
         let (code, why) = run(&["why", "url", &format!("-http-addr={}", agent.http), url]);
-        assert!(code == Some(expected_code) && why.contains(expected), "{why}");
+        assert!(
+            code == Some(expected_code) && why.contains(expected),
+            "{why}"
+        );
     }
 }
 
@@ -171,7 +218,11 @@ fn no_request_fails_while_tags_and_settings_change() {
     register(&agent, &definition("web", port, &["urlprefix-/web"]));
     configure("");
     let config = format!("-config-file={}", file.display());
-    let flags = [&config, "-routes-from-tags", &format!("-status-listen={status}")];
+    let flags = [
+        &config,
+        "-routes-from-tags",
+        &format!("-status-listen={status}"),
+    ];
     let mut lb = start_lb(agent.http, &flags);
     await_answer(address, "/web", "web /web");
     under_load(address, "/web", |goes_on| {
@@ -191,18 +242,30 @@ fn no_request_fails_while_tags_and_settings_change() {
         lb.signal(Signal::HUP).expect("a reload");
         await_answer(second, "/fixed", "fixed");
         goes_on();
-        lb.wait_for_log("has reloaded its configuration").expect("a log line");
+        lb.wait_for_log("has reloaded its configuration")
+            .expect("a log line");
         lb.signal(Signal::USR1).expect("a signal of logrotate");
         configure("retrys = 1");
         lb.signal(Signal::HUP).expect("a reload");
-        lb.wait_for_log("Keeping the old configuration").expect("a refusal");
+        lb.wait_for_log("Keeping the old configuration")
+            .expect("a refusal");
         goes_on();
-        let (code, why) = run(&["why", "url", &format!("-status-addr={status}"), "http://t/fixed"]);
-        assert!(code == Some(0) && why.contains("setting routes[0]"), "{why}");
+        let (code, why) = run(&[
+            "why",
+            "url",
+            &format!("-status-addr={status}"),
+            "http://t/fixed",
+        ]);
+        assert!(
+            code == Some(0) && why.contains("setting routes[0]"),
+            "{why}"
+        );
         configure("");
         lb.signal(Signal::HUP).expect("a reload");
-        wait_until_equal("a closed port", &true, || Ok(Connection::open(second).is_err()))
-            .expect("the second listener ends");
+        wait_until_equal("a closed port", &true, || {
+            Ok(Connection::open(second).is_err())
+        })
+        .expect("the second listener ends");
         goes_on();
     });
     assert!(get(status, "/").expect("the page").contains("urlprefix-/b"));
@@ -221,9 +284,15 @@ fn a_reload_turns_a_plain_balancer_into_a_front_door_and_back_on_the_same_port()
     let command = AgentCommand::dev(program_path());
     let agent = start(&command.arg(format!("-config-file={}", file.display())));
     register(&agent, &definition("web", instance("web"), &[]));
-    register(&agent, &definition("api", instance("api"), &["urlprefix-/api"]));
+    register(
+        &agent,
+        &definition("api", instance("api"), &["urlprefix-/api"]),
+    );
     await_answer(address, "/api", "web /api");
-    for (keys, expected) in [("routes_from_tags = true", "api /api"), ("retries = 1", "web /api")] {
+    for (keys, expected) in [
+        ("routes_from_tags = true", "api /api"),
+        ("retries = 1", "web /api"),
+    ] {
         configure(keys);
         agent.put("/v1/agent/reload", "").expect("a reload");
         let answer = || Ok(get(address, "/api").expect("the port stays open"));
@@ -240,20 +309,28 @@ fn routes_outlast_the_servers_and_the_agent_and_follow_a_restore() {
     let client = AgentCommand::client(program_path(), "c1", &dir.path().join("c1"), &servers);
     let (mut server, client) = (start(&servers[0]), client.config(&from_tags(own)));
     let mut agent = start(&client);
-    let flags =
-        [&format!("-listen={separate}"), "-routes-from-tags", &format!("-status-listen={status}")];
+    let flags = [
+        &format!("-listen={separate}"),
+        "-routes-from-tags",
+        &format!("-status-listen={status}"),
+    ];
     let _lb = start_lb(agent.http, &flags);
     let add = |server: &Agent, name: &'static str| {
         let tags = [format!("urlprefix-/{name}")];
         let service = json!({ "Service": name, "Port": instance(name), "Tags": tags });
         let row = json!({ "Node": "outside", "Address": "127.0.0.1", "Service": service });
-        server.put("/v1/catalog/register", &row.to_string()).expect("a registration");
+        server
+            .put("/v1/catalog/register", &row.to_string())
+            .expect("a registration");
         for address in [own, separate] {
             await_answer(address, &format!("/{name}"), &format!("{name} /{name}"));
         }
     };
     add(&server, "web");
-    let (at, backup) = (format!("-http-addr={}", server.http), dir.path().join("backup"));
+    let (at, backup) = (
+        format!("-http-addr={}", server.http),
+        dir.path().join("backup"),
+    );
     let backup = backup.to_string_lossy();
     assert_eq!(run(&["snapshot", "save", &at, &backup]).0, Some(0));
 
@@ -262,7 +339,10 @@ fn routes_outlast_the_servers_and_the_agent_and_follow_a_restore() {
     agent.process.kill();
     wait_until("the problem", || {
         let (_, routes) = run(&["lb", "routes", &format!("-status-addr={status}")]);
-        anyhow::ensure!(routes.contains("Problem: ") && routes.contains("urlprefix-/web"), routes);
+        anyhow::ensure!(
+            routes.contains("Problem: ") && routes.contains("urlprefix-/web"),
+            routes
+        );
         Ok(())
     })
     .expect("the balancer notices");
@@ -287,7 +367,9 @@ fn a_front_door_routes_what_its_token_may_read_and_says_if_that_is_nothing() {
         r#"acl {{ enabled = true, default_policy = "deny"
             tokens {{ initial_management = "{ROOT}", agent = "{ROOT}" }} }}"#
     );
-    let command = AgentCommand::dev(program_path()).config(&acl).config(&from_tags(address));
+    let command = AgentCommand::dev(program_path())
+        .config(&acl)
+        .config(&from_tags(address));
     let mut agent = command.start().expect("the agent starts");
     let http = agent.http;
     let call = |method, path: &str, body: Value| {
@@ -296,21 +378,35 @@ fn a_front_door_routes_what_its_token_may_read_and_says_if_that_is_nothing() {
     };
     let rules = r#"service "web" { policy = "read" } node_prefix "" { policy = "read" }"#;
     let policy = json!({ "Name": "door", "Rules": rules });
-    wait_until("a policy", || call("PUT", "/v1/acl/policy", policy.clone()).map(drop))
-        .expect("ACLs");
+    wait_until("a policy", || {
+        call("PUT", "/v1/acl/policy", policy.clone()).map(drop)
+    })
+    .expect("ACLs");
     for name in ["api", "web"] {
         let service = definition(name, instance(name), &[&format!("urlprefix-/{name}")]);
         call("PUT", "/v1/agent/service/register", service).expect("a registration");
     }
-    agent.process.wait_for_log("its token needs to read the services").expect("a warning");
+    agent
+        .process
+        .wait_for_log("its token needs to read the services")
+        .expect("a warning");
     assert_eq!(get(address, "/web").expect("a response"), "404");
     for path in ["/v1/agent/load-balancers/routes", "/v1/agent/why/url?url=t"] {
         assert_eq!(get(http, path).expect("a response"), "403");
     }
 
-    let token = call("PUT", "/v1/acl/token", json!({ "Policies": [{ "Name": "door" }] }));
+    let token = call(
+        "PUT",
+        "/v1/acl/token",
+        json!({ "Policies": [{ "Name": "door" }] }),
+    );
     let token: Value = serde_json::from_str(&token.expect("a token")).expect("JSON");
-    call("PUT", "/v1/agent/token/dns", json!({ "Token": token["SecretID"] })).expect("a change");
+    call(
+        "PUT",
+        "/v1/agent/token/dns",
+        json!({ "Token": token["SecretID"] }),
+    )
+    .expect("a change");
     await_answer(address, "/web", "web /web");
     assert_eq!(get(address, "/api").expect("a response"), "404");
 

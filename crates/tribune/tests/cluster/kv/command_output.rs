@@ -9,7 +9,11 @@ use super::{Fleet, assert_has, get, push, run, send};
 fn a_change_of_flags_is_shown_and_no_output_has_empty_quotes() {
     let fleet = Fleet::start(1, "");
     let http = fleet.servers[0].http;
-    for words in [&["kv diff", "-recurse"][..], &["kv steps", "-stop"], &["kv purge", "-all"]] {
+    for words in [
+        &["kv diff", "-recurse"][..],
+        &["kv steps", "-stop"],
+        &["kv purge", "-all"],
+    ] {
         let output = run(http, 1, words);
         assert!(!output.contains(r#""""#), "{output}");
     }
@@ -17,11 +21,19 @@ fn a_change_of_flags_is_shown_and_no_output_has_empty_quotes() {
     assert!(!run(http, 0, &["kv history", "a"]).contains("Flags"));
     send(http, "PUT", "/v1/kv/a?flags=42", "same").expect("a write");
     let history = run(http, 0, &["kv history", "a"]);
-    let last_words = history.lines().filter_map(|line| line.split_whitespace().last());
+    let last_words = history
+        .lines()
+        .filter_map(|line| line.split_whitespace().last());
     assert_eq!(Vec::from_iter(last_words), ["Flags", "42", "0"]);
-    assert_eq!(run(http, 0, &["kv diff", "a"]), "changed  a\n    (flags: 0 before, 42 after)\n");
+    assert_eq!(
+        run(http, 0, &["kv diff", "a"]),
+        "changed  a\n    (flags: 0 before, 42 after)\n"
+    );
     let undo = run(http, 0, &["kv undo", "-dry-run", "a"]);
-    assert_has(&undo, "by 127.0.0.1\nchanged  a\n    (flags: 42 before, 0 after)\n");
+    assert_has(
+        &undo,
+        "by 127.0.0.1\nchanged  a\n    (flags: 42 before, 0 after)\n",
+    );
 }
 
 #[test]
@@ -36,7 +48,9 @@ fn a_shortened_burst_is_named_with_the_index_before_it() {
         Ok(())
     };
     wait_until("a burst", write).expect("in time");
-    let start = get(http, "/v1/kv/app/a?history")[6]["Index"].as_u64().expect("its start");
+    let start = get(http, "/v1/kv/app/a?history")[6]["Index"]
+        .as_u64()
+        .expect("its start");
     let history = run(http, 0, &["kv history", "app/"]);
     assert_has(&history, "(not kept)  (burst shortened");
     let middle = format!("-index={start}");
@@ -54,21 +68,39 @@ fn a_shortened_burst_is_named_with_the_index_before_it() {
 fn a_second_undo_says_that_it_reverts_the_first_and_how_to_go_further_back() {
     let fleet = Fleet::start(1, "");
     let http = fleet.servers[0].http;
-    for (number, flags) in
-        [&[][..], &["-reason=oops"], &["-index"], &["-index", "-reason=oops"]].iter().enumerate()
+    for (number, flags) in [
+        &[][..],
+        &["-reason=oops"],
+        &["-index"],
+        &["-index", "-reason=oops"],
+    ]
+    .iter()
+    .enumerate()
     {
         let (name, key) = (format!("{number}/a"), format!("app/{number}/a"));
         let indexes = ["1", "2", "3"].map(|value| push(http, "reason=ci", &[(&name, value)]));
         let index = format!("-index={}", indexes[1].as_ref().expect("a push"));
-        let flags = flags.iter().map(|flag| if *flag == "-index" { index.as_str() } else { *flag });
+        let flags = flags.iter().map(|flag| {
+            if *flag == "-index" {
+                index.as_str()
+            } else {
+                *flag
+            }
+        });
         let prefix = format!("app/{number}/");
         let first = Vec::from_iter(["kv undo", "-yes", &prefix].into_iter().chain(flags));
         assert!(!run(http, 0, &first).contains("Warning"));
 
         let second = run(http, 0, &["kv undo", "-dry-run", &prefix]);
         assert_has(&second, "This reverts that undo");
-        let advice = second.split([' ', ',']).find(|word| word.starts_with("-index="));
-        run(http, 0, &["kv undo", "-yes", advice.expect("an index"), &prefix]);
+        let advice = second
+            .split([' ', ','])
+            .find(|word| word.starts_with("-index="));
+        run(
+            http,
+            0,
+            &["kv undo", "-yes", advice.expect("an index"), &prefix],
+        );
         assert_eq!(get(http, &format!("/v1/kv/{key}?raw")), 1);
     }
     for value in ["1", "2", "3"] {
@@ -78,8 +110,14 @@ fn a_second_undo_says_that_it_reverts_the_first_and_how_to_go_further_back() {
         run(http, 0, &["kv undo", "-yes", "app/third"]);
     }
     let third = run(http, 0, &["kv undo", "-dry-run", "app/third"]);
-    let advice = third.split([' ', ',']).find(|word| word.starts_with("-index="));
-    run(http, 0, &["kv undo", "-yes", advice.expect("an index"), "app/third"]);
+    let advice = third
+        .split([' ', ','])
+        .find(|word| word.starts_with("-index="));
+    run(
+        http,
+        0,
+        &["kv undo", "-yes", advice.expect("an index"), "app/third"],
+    );
     assert_eq!(get(http, "/v1/kv/app/third?raw"), 1);
 }
 

@@ -21,7 +21,11 @@ fn with_keys(keys: &[(&str, &str)]) -> Agent {
 #[track_caller]
 fn sync_once(agent: &Agent, code: i32, folder: &Path, more: &[&str]) -> String {
     let folder = format!("-folder={}", folder.display());
-    run(agent.http, code, &[&["sync", "-once", "-prefix=app/", &folder], more].concat())
+    run(
+        agent.http,
+        code,
+        &[&["sync", "-once", "-prefix=app/", &folder], more].concat(),
+    )
 }
 
 #[test]
@@ -55,20 +59,30 @@ fn a_pid_file_may_be_empty_or_have_more_lines_and_a_condition_needs_a_defined_na
     let (agent, dir) = (with_keys(&[("a", "1")]), temp_dir());
     let path = |name: &str| dir.path().join(name);
     let mut program = command("sleep").arg("60").spawn().unwrap();
-    for (folder, text) in [("a", String::new()), ("b", format!("{}\r\n5432\n", program.id()))] {
+    for (folder, text) in [
+        ("a", String::new()),
+        ("b", format!("{}\r\n5432\n", program.id())),
+    ] {
         fs::write(path("pid"), text).unwrap();
         sync_once(
             &agent,
             0,
             &path(folder),
-            &["-signal=TERM", &format!("-pid-file={}", path("pid").display())],
+            &[
+                "-signal=TERM",
+                &format!("-pid-file={}", path("pid").display()),
+            ],
         );
     }
     assert!(!program.wait().unwrap().success());
     fs::write(path("template"), "{% if keys.b %}x{% endif %}").unwrap();
     let [template, file] = ["template", "file"].map(|it| format!("-{it}={}", path(it).display()));
     assert_has(
-        &run(agent.http, 1, &["sync", "-once", "-prefix=app/", &template, &file]),
+        &run(
+            agent.http,
+            1,
+            &["sync", "-once", "-prefix=app/", &template, &file],
+        ),
         "undefined",
     );
 }
@@ -79,19 +93,37 @@ fn files_and_variables_outlast_a_cluster_that_has_lost_its_keys() {
     let agent = server.start().unwrap();
     push(agent.http, "", &[("a", "1"), ("b", "1")]).unwrap();
     sync_once(&agent, 0, dir.path(), &[]);
-    let script = format!("echo $A$B >> {:?}; exec sleep 60", dir.path().join("starts"));
-    let mut program = spawn(agent.http, &["run", "-prefix=app/", "--", "sh", "-c", &script]);
+    let script = format!(
+        "echo $A$B >> {:?}; exec sleep 60",
+        dir.path().join("starts")
+    );
+    let mut program = spawn(
+        agent.http,
+        &["run", "-prefix=app/", "--", "sh", "-c", &script],
+    );
     await_file(&dir.path().join("starts"), "11\n");
     agent.process.kill();
 
-    let agent = server.config(r#"telemetry { prometheus_retention_time = "1m" }"#).start().unwrap();
+    let agent = server
+        .config(r#"telemetry { prometheus_retention_time = "1m" }"#)
+        .start()
+        .unwrap();
     push(agent.http, "", &[("a", "2")]).unwrap();
-    assert_has(&sync_once(&agent, 1, dir.path(), &[]), "nobody deleted \"b\"");
+    assert_has(
+        &sync_once(&agent, 1, dir.path(), &[]),
+        "nobody deleted \"b\"",
+    );
     program.wait_for_log("keeps its variables").unwrap();
-    let has_failure =
-        || Ok(agent.get("/v1/agent/metrics?format=prometheus")?.contains("sync_failed 1"));
+    let has_failure = || {
+        Ok(agent
+            .get("/v1/agent/metrics?format=prometheus")?
+            .contains("sync_failed 1"))
+    };
     tribune_testkit::wait_until_equal("the metric", &true, has_failure).unwrap();
-    assert_eq!(["a", "b"].map(|name| read(&dir.path().join(name))), ["1", "1"]);
+    assert_eq!(
+        ["a", "b"].map(|name| read(&dir.path().join(name))),
+        ["1", "1"]
+    );
     push(agent.http, "", &[("b", "2")]).unwrap();
     sync_once(&agent, 0, dir.path(), &[]);
     await_file(&dir.path().join("starts"), "11\n22\n");
@@ -119,10 +151,15 @@ fn a_mounted_subdirectory_gets_its_files_with_its_own_group() {
 fn a_file_keeps_its_owner_unless_the_settings_name_one() {
     let (agent, dir) = (with_keys(&[("a", "1")]), temp_dir());
     let file = dir.path().join("a");
-    fs::write(&file, "old").and_then(|()| chown(&file, Some(4242), Some(4343))).unwrap();
+    fs::write(&file, "old")
+        .and_then(|()| chown(&file, Some(4242), Some(4343)))
+        .unwrap();
     for (flags, expected) in [(&[][..], (4242, 4343)), (&["-owner=1:2"], (1, 2))] {
         sync_once(&agent, 0, dir.path(), flags);
-        assert_eq!(file.metadata().map(|it| (it.uid(), it.gid())).unwrap(), expected);
+        assert_eq!(
+            file.metadata().map(|it| (it.uid(), it.gid())).unwrap(),
+            expected
+        );
         assert_eq!(read(&file), "1");
     }
 }
@@ -137,7 +174,12 @@ fn a_power_cut_between_two_renames_leaves_one_version_without_a_server() {
     let folder = disk.mount.join("etc");
     sync_once(&agent, 0, &folder, &[]);
     push(agent.http, "", &keys("new")).unwrap();
-    let words = ["sync", "-once", "-prefix=app/", &format!("-folder={}", folder.display())];
+    let words = [
+        "sync",
+        "-once",
+        "-prefix=app/",
+        &format!("-folder={}", folder.display()),
+    ];
     let mut sync = spawn(agent.http, &words);
     while read(&folder.join("1000")) == "old" && sync.check_running().is_ok() {}
     sync.kill();
@@ -161,7 +203,9 @@ fn process_1_reaps_orphans_and_passes_signals_and_the_exit_code_on() {
     let script = "orphan=$(sleep 0.1 & echo $!); while kill -0 $orphan; do sleep 0.1; done; \
                   trap 'exit 7' TERM; kill 1; sleep 60 & wait";
     let mut container = command("unshare");
-    container.args(["--pid", "--kill-child", "--mount-proc"]).arg(program_path());
+    container
+        .args(["--pid", "--kill-child", "--mount-proc"])
+        .arg(program_path());
     container.args([
         "run",
         &format!("-http-addr={}", agent.http),
@@ -170,5 +214,8 @@ fn process_1_reaps_orphans_and_passes_signals_and_the_exit_code_on() {
         "-c",
         script,
     ]);
-    finish(Process::spawn("container", &mut container, None).unwrap(), 7);
+    finish(
+        Process::spawn("container", &mut container, None).unwrap(),
+        7,
+    );
 }

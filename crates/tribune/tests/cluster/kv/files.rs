@@ -42,7 +42,9 @@ fn nodes_end_with_the_newest_files_and_see_no_mixture_while_servers_are_killed()
             await_more(&fleet);
             fleet.servers.remove(server).process.kill();
             await_more(&fleet);
-            fleet.servers.insert(server, fleet.commands[server].start().expect("it starts"));
+            fleet
+                .servers
+                .insert(server, fleet.commands[server].start().expect("it starts"));
         }
     });
     let source = fleet.source(&[("one", "last\n"), ("two", "last\n")]);
@@ -53,9 +55,16 @@ fn nodes_end_with_the_newest_files_and_see_no_mixture_while_servers_are_killed()
         let seen = fleet.seen(name);
         assert_eq!(seen.last().expect("an update"), "last last");
         for line in &seen {
-            assert!(line.split_once(' ').is_some_and(|(a, b)| a == b), "{name} saw {line:?}");
+            assert!(
+                line.split_once(' ').is_some_and(|(a, b)| a == b),
+                "{name} saw {line:?}"
+            );
         }
-        assert_eq!(seen.windows(2).find(|two| two[0] > two[1]), None, "{name} went back");
+        assert_eq!(
+            seen.windows(2).find(|two| two[0] > two[1]),
+            None,
+            "{name} went back"
+        );
     }
 }
 
@@ -66,7 +75,9 @@ impl TinyDisk {
     fn mount(path: PathBuf) -> Option<TinyDisk> {
         fs::create_dir(&path).ok()?;
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=64k", "tmpfs"]).arg(&path);
+        mount
+            .args(["-t", "tmpfs", "-o", "size=64k", "tmpfs"])
+            .arg(&path);
         mount.status().ok()?.success().then(|| TinyDisk(path))
     }
 }
@@ -75,7 +86,10 @@ impl Drop for TinyDisk {
     fn drop(&mut self) {
         // A busy disk needs `--lazy`, which fails where procfs is hidden.
         let script = r#"umount "$0" || umount --lazy "$0""#;
-        let _ = Command::new("sh").args(["-c", script]).arg(&self.0).status();
+        let _ = Command::new("sh")
+            .args(["-c", script])
+            .arg(&self.0)
+            .status();
     }
 }
 
@@ -87,7 +101,10 @@ fn nodes_that_refuse_are_named_with_their_reasons_and_keep_their_files() {
     let script = r#"if grep -q new "$0/one"; then echo "line 1 is wrong"; exit 3; fi"#;
     let http = fleet.add(&[
         fleet.syncing("good", ""),
-        fleet.syncing("checked", &format!(r#"check = ["sh", "-c", {script:?}, "{{}}"]"#)),
+        fleet.syncing(
+            "checked",
+            &format!(r#"check = ["sh", "-c", {script:?}, "{{}}"]"#),
+        ),
         fleet.syncing("full", ""),
         fleet.syncing("locked", "").obey_file_modes(),
     ]);
@@ -100,20 +117,31 @@ fn nodes_that_refuse_are_named_with_their_reasons_and_keep_their_files() {
     let source = fleet.source(&[("one", "new"), ("two", &"x".repeat(100 << 10))]);
     let output = run(http, 2, &["kv push", "-yes", "-wait", "app/", &source]);
     assert_has(&output, "1 of 4 nodes have it");
-    for (name, reason) in
-        [("checked", "line 1 is wrong"), ("full", "no space left"), ("locked", "permission denied")]
-    {
-        let line = output.lines().find(|line| line.starts_with(name)).expect(&output);
+    for (name, reason) in [
+        ("checked", "line 1 is wrong"),
+        ("full", "no space left"),
+        ("locked", "permission denied"),
+    ] {
+        let line = output
+            .lines()
+            .find(|line| line.starts_with(name))
+            .expect(&output);
         assert_has(line, "failed");
         assert_has(&line.to_lowercase(), reason);
-        assert_eq!(["one", "two"].map(|file| read(&fleet.path(name).join(file))), ["old"; 2]);
+        assert_eq!(
+            ["one", "two"].map(|file| read(&fleet.path(name).join(file))),
+            ["old"; 2]
+        );
     }
     assert_eq!(read(&fleet.path("good/one")), "new");
 
     // A node tries again by itself, and an undo fixes the others.
     set_mode(0o755).expect("a mode");
     await_states(http, "", &["failed", "failed", "current", "current"]);
-    assert_has(&run(http, 0, &["kv undo", "-yes", "-wait", "app/"]), "4 of 4 nodes have it");
+    assert_has(
+        &run(http, 0, &["kv undo", "-yes", "-wait", "app/"]),
+        "4 of 4 nodes have it",
+    );
     assert_eq!(read(&fleet.path("locked/one")), "old");
 }
 
@@ -126,16 +154,25 @@ fn a_push_of_several_mib_through_a_client_agent_has_one_index() {
     let files = Vec::from_iter((10..22).map(|it| (it.to_string(), it.to_string().repeat(250_000))));
     let files = Vec::from_iter(files.iter().map(|(name, content)| (&**name, &**content)));
     let source = fleet.source(&files);
-    assert_has(&run(http, 0, &["kv push", "-yes", "-wait", "app/", &source]), "1 of 1 node has it");
+    assert_has(
+        &run(http, 0, &["kv push", "-yes", "-wait", "app/", &source]),
+        "1 of 1 node has it",
+    );
     for (name, content) in &files {
-        assert!(read(&fleet.path("a").join(name)) == *content, "{name} differs");
+        assert!(
+            read(&fleet.path("a").join(name)) == *content,
+            "{name} differs"
+        );
     }
     let indexes = column(&get(http, "/v1/kv/app/?history&values=false"), "Index");
     assert_eq!(indexes, vec![indexes[0].clone(); files.len()]);
 
     // One value above the limit refuses the whole push.
     fleet.source(&[("10", "small"), ("huge", &"x".repeat(600_000))]);
-    assert_has(&run(http, 1, &["kv push", "-yes", "app/", &source]), "\"app/huge\" has 600000");
+    assert_has(
+        &run(http, 1, &["kv push", "-yes", "app/", &source]),
+        "\"app/huge\" has 600000",
+    );
     let newest = get(http, "/v1/kv/app/?history&values=false&limit=1");
     assert_eq!(newest[0]["Index"], json!(indexes[0]));
 }
@@ -158,7 +195,10 @@ fn push_and_pull_refuse_links() {
         fs::remove_file(inside.join(name)).expect("it is there");
     }
     run(http, 0, &["kv pull", "-yes", "app/", &shown]);
-    assert_eq!(["file", "folder/file"].map(|name| read(&inside.join(name))), ["new"; 2]);
+    assert_eq!(
+        ["file", "folder/file"].map(|name| read(&inside.join(name))),
+        ["new"; 2]
+    );
 }
 
 #[test]
@@ -167,7 +207,11 @@ fn sync_deletes_no_file_of_a_refused_key_or_of_another_prefix() {
     let (http, folder) = (fleet.servers[0].http, fleet.path("etc"));
     let sync = |code, flag: &str| {
         let folder = format!("-folder={}", folder.display());
-        run(http, code, &["sync", "-once", "-prefix=app/", &folder, flag])
+        run(
+            http,
+            code,
+            &["sync", "-once", "-prefix=app/", &folder, flag],
+        )
     };
     push(http, "", &[("port", "80")]).expect("a push");
     sync(0, "-check=true");
@@ -176,6 +220,12 @@ fn sync_deletes_no_file_of_a_refused_key_or_of_another_prefix() {
     sync(1, "-check=false");
     run(http, 0, &["kv undo", "-yes", "app/"]);
     sync(0, "-check=true");
-    assert_has(&sync(1, "-prefix=typo/"), "holds the files of the prefix \"app/\"");
-    assert_eq!([read(&folder.join("own")), read(&folder.join("port"))], ["by hand", "80"]);
+    assert_has(
+        &sync(1, "-prefix=typo/"),
+        "holds the files of the prefix \"app/\"",
+    );
+    assert_eq!(
+        [read(&folder.join("own")), read(&folder.join("port"))],
+        ["by hand", "80"]
+    );
 }

@@ -17,7 +17,13 @@ fn history_at_diff_and_undo_agree_through_a_client_agent() {
     let http = fleet.add(&[fleet.node("a")]);
     let first = push(http, "reason=begin", &[("one", "1")]).expect("a push");
     let second = push(http, "reason=more", &[("one", "2"), ("two", "2")]).expect("a push");
-    send(http, "DELETE", "/v1/kv/app/one?reason=gone?token=misplaced", "").expect("a delete");
+    send(
+        http,
+        "DELETE",
+        "/v1/kv/app/one?reason=gone?token=misplaced",
+        "",
+    )
+    .expect("a delete");
 
     let versions = get(http, "/v1/kv/app/one?history");
     assert_eq!(column(&versions, "Reason"), ["gone", "more", "begin"]);
@@ -25,22 +31,33 @@ fn history_at_diff_and_undo_agree_through_a_client_agent() {
     assert_eq!(column(&versions, "Author"), ["127.0.0.1"; 3]);
     assert_eq!(column(&versions, "Index")[1..], [second, first]);
     assert_eq!(get(http, &format!("/v1/kv/app/one?at={first}&raw")), 1);
-    assert_eq!(column(&get(http, &format!("/v1/kv/app/?at={second}")), "Value"), ["Mg=="; 2]);
+    assert_eq!(
+        column(&get(http, &format!("/v1/kv/app/?at={second}")), "Value"),
+        ["Mg=="; 2]
+    );
     let diff = get(http, &format!("/v1/kv/app/?diff={first}"));
     assert_eq!(column(&diff, "Key"), ["app/one", "app/two"]);
-    assert_eq!([&diff[0]["Before"]["Value"], &diff[1]["After"]["Value"]], ["MQ==", "Mg=="]);
+    assert_eq!(
+        [&diff[0]["Before"]["Value"], &diff[1]["After"]["Value"]],
+        ["MQ==", "Mg=="]
+    );
     assert_eq!([&diff[0]["After"], &diff[1]["Before"]], [&Value::Null; 2]);
 
     let undo = |cas: &Value| {
         let path = format!("/v1/kv-undo/app/?index={first}&cas={cas}");
-        request(http, "PUT", &path, &[], None).expect("an answer").status
+        request(http, "PUT", &path, &[], None)
+            .expect("an answer")
+            .status
     };
     assert_eq!(undo(&json!(second)), 409);
     assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/two"]));
     assert_eq!(undo(&versions[0]["Index"]), 200);
     assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/one"]));
     assert_eq!(get(http, "/v1/kv/app/one?raw"), 1);
-    assert_has(&run(http, 0, &["kv history", "app/"]), &format!("undo to index {first}"));
+    assert_has(
+        &run(http, 0, &["kv history", "app/"]),
+        &format!("undo to index {first}"),
+    );
 }
 
 #[test]
@@ -50,7 +67,12 @@ fn the_first_writes_of_a_new_cluster_have_their_author_and_reason() {
     for servers in [1, 3] {
         let data = temp_dir();
         let mut commands = AgentCommand::cluster(&program_path(), data.path(), servers);
-        commands.push(AgentCommand::client(program_path(), "a", &data.path().join("a"), &commands));
+        commands.push(AgentCommand::client(
+            program_path(),
+            "a",
+            &data.path().join("a"),
+            &commands,
+        ));
         let spawn = |command: AgentCommand| command.config(config).spawn().expect("it starts");
         let agents = Vec::from_iter(commands.into_iter().map(spawn));
         std::thread::scope(|scope| {
@@ -76,7 +98,11 @@ fn the_feed_replays_no_value_that_is_purged_or_has_no_history() {
     let fleet = Fleet::start(1, "");
     let http = fleet.servers[0].http;
     let from = push(http, "", &[("first", "1")]).expect("a push");
-    for (key, is_shown) in [("app/kept", true), ("vault/core", false), ("app/purged", false)] {
+    for (key, is_shown) in [
+        ("app/kept", true),
+        ("vault/core", false),
+        ("app/purged", false),
+    ] {
         for value in ["old-secret", "new"] {
             send(http, "PUT", &format!("/v1/kv/{key}"), value).expect("a write");
         }
@@ -84,17 +110,28 @@ fn the_feed_replays_no_value_that_is_purged_or_has_no_history() {
             run(http, 0, &["kv purge", "-yes", key]);
         }
         let events = replay(http, &format!("topic=key:{key}&from={from}"), "new").expect("a feed");
-        assert_eq!(events.contains(&STANDARD.encode("old-secret")), is_shown, "{events}");
+        assert_eq!(
+            events.contains(&STANDARD.encode("old-secret")),
+            is_shown,
+            "{events}"
+        );
     }
 }
 
 #[test]
 fn a_server_warns_of_history_that_keeps_the_secrets_of_vault() {
     let mut fleet = Fleet::start(1, "");
-    for path in ["kv-limits/vault/?history=5", "kv/vault/core", "kv/vault/core?flags=1"] {
+    for path in [
+        "kv-limits/vault/?history=5",
+        "kv/vault/core",
+        "kv/vault/core?flags=1",
+    ] {
         send(fleet.servers[0].http, "PUT", &format!("/v1/{path}"), "").expect(path);
     }
-    fleet.servers[0].process.wait_for_log("kv limits -history=0 vault/").expect("a warning");
+    fleet.servers[0]
+        .process
+        .wait_for_log("kv limits -history=0 vault/")
+        .expect("a warning");
 }
 
 #[test]
@@ -102,8 +139,16 @@ fn the_undo_of_a_prefix_names_the_keys_that_it_leaves_alone() {
     let fleet = Fleet::start(1, "");
     let http = fleet.servers[0].http;
     let lock = |key: &str| {
-        let session = send(http, "PUT", "/v1/session/create", r#"{"Behavior":"delete"}"#);
-        let id = session.expect("a session")["ID"].as_str().expect("an id").to_owned();
+        let session = send(
+            http,
+            "PUT",
+            "/v1/session/create",
+            r#"{"Behavior":"delete"}"#,
+        );
+        let id = session.expect("a session")["ID"]
+            .as_str()
+            .expect("an id")
+            .to_owned();
         send(http, "PUT", &format!("/v1/kv/app/{key}?acquire={id}"), "1").expect("a lock");
         id
     };
@@ -115,11 +160,17 @@ fn the_undo_of_a_prefix_names_the_keys_that_it_leaves_alone() {
     push(http, "", &[("one", "2"), ("secret", "2")]).expect("a push");
     let index = format!("-index={index}");
     let output = run(http, 0, &["kv undo", "-dry-run", &index, "app/"]);
-    assert_has(&output, "Of a session, and left out: app/ended and 1 more\n");
+    assert_has(
+        &output,
+        "Of a session, and left out: app/ended and 1 more\n",
+    );
     assert_has(&output, "Without history, and left out: app/secret\n");
     assert_eq!(get(http, "/v1/kv/app/one?raw"), 2);
     run(http, 0, &["kv undo", "-yes", &index, "app/"]);
-    assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/leader", "app/one", "app/secret"]));
+    assert_eq!(
+        get(http, "/v1/kv/app/?keys"),
+        json!(["app/leader", "app/one", "app/secret"])
+    );
     assert_eq!(get(http, "/v1/kv/app/one?raw"), 1);
 }
 
@@ -128,7 +179,10 @@ fn a_push_names_hidden_files_and_refuses_a_key_that_no_request_could_read() {
     let fleet = Fleet::start(1, "");
     let http = fleet.servers[0].http;
     let source = fleet.source(&[(".env", "1"), (".gitignore", "1"), ("one", "1")]);
-    assert_has(&run(http, 0, &["kv push", "-yes", "app/", &source]), "left out: .env\n");
+    assert_has(
+        &run(http, 0, &["kv push", "-yes", "app/", &source]),
+        "left out: .env\n",
+    );
     let refusal = push(http, "", &[(&"k".repeat(200_000), "1")]).expect_err("a refusal");
     assert_has(&refusal.to_string(), "longer than 4 KiB");
     assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/one"]));
@@ -142,8 +196,16 @@ fn a_dry_run_names_the_change_the_nodes_and_the_listeners_and_writes_nothing() {
     await_states(http, "", &["current"]);
     let listeners = || {
         // A client stays a listener between its queries.
-        send(http, "GET", &format!("/v1/kv/app/one?index={index}&wait=50ms"), "")?;
-        Ok(column(&send(http, "GET", "/v1/kv/app/?applied", "")?["Listeners"], "Key"))
+        send(
+            http,
+            "GET",
+            &format!("/v1/kv/app/one?index={index}&wait=50ms"),
+            "",
+        )?;
+        Ok(column(
+            &send(http, "GET", "/v1/kv/app/?applied", "")?["Listeners"],
+            "Key",
+        ))
     };
     wait_until_equal("a listener", &vec![json!("app/one")], listeners).expect("in time");
 
@@ -152,14 +214,23 @@ fn a_dry_run_names_the_change_the_nodes_and_the_listeners_and_writes_nothing() {
     };
     let put = dry_run("PUT", "app/one");
     let change = &put["Changes"][0];
-    assert_eq!([&change["Before"]["Value"], &change["After"]["Value"]], ["MQ==", "Mg=="]);
+    assert_eq!(
+        [&change["Before"]["Value"], &change["After"]["Value"]],
+        ["MQ==", "Mg=="]
+    );
     assert_eq!(put["Nodes"], json!(["a"]));
     assert_eq!(column(&put["Listeners"], "Node"), ["a"]);
     assert_eq!(dry_run("PUT", "app/two")["Listeners"], json!([]));
     assert_eq!(dry_run("PUT", "other")["Nodes"], json!([]));
     assert_ne!(dry_run("PUT", "app/one?cas=0")["Refused"], "");
-    assert_eq!(column(&dry_run("DELETE", "app/?recurse")["Changes"], "Key"), ["app/one"]);
-    assert_eq!(column(&get(http, "/v1/kv/?recurse"), "ModifyIndex"), [index]);
+    assert_eq!(
+        column(&dry_run("DELETE", "app/?recurse")["Changes"], "Key"),
+        ["app/one"]
+    );
+    assert_eq!(
+        column(&get(http, "/v1/kv/?recurse"), "ModifyIndex"),
+        [index]
+    );
 }
 
 #[test]
@@ -168,7 +239,11 @@ fn restarts_and_snapshots_keep_the_history_and_its_limits() {
     let (http, other) = (fleet.servers[0].http, Fleet::start(1, ""));
     send(http, "PUT", "/v1/kv-limits/app/?history=7", "").expect("limits");
     for value in ["1", "2", "3"] {
-        run(http, 0, &["kv put", &format!("-reason=step {value}"), "app/one", value]);
+        run(
+            http,
+            0,
+            &["kv put", &format!("-reason=step {value}"), "app/one", value],
+        );
     }
     let kept = |http| ["/v1/kv/app/?history", "/v1/kv-limits/app/"].map(|path| get(http, path));
     let before = kept(http);
@@ -178,7 +253,9 @@ fn restarts_and_snapshots_keep_the_history_and_its_limits() {
     let restarted = fleet.commands[0].start().expect("it starts");
     assert_eq!(kept(http), before);
     stop(restarted);
-    fleet.servers.push(fleet.commands[0].start().expect("it starts"));
+    fleet
+        .servers
+        .push(fleet.commands[0].start().expect("it starts"));
     assert_eq!(kept(http), before);
 
     let file = fleet.path("saved.snap").display().to_string();
@@ -203,5 +280,8 @@ fn a_node_that_refuses_restored_keys_is_not_current() {
     push(http, "", &[("one", "new")]).expect("a push");
     await_states(http, "", &["current"]);
     run(http, 0, &["snapshot restore", &file]);
-    assert_has(&run(http, 2, &["kv applied", "-wait", "app/"]), "the check failed");
+    assert_has(
+        &run(http, 2, &["kv applied", "-wait", "app/"]),
+        "the check failed",
+    );
 }

@@ -13,7 +13,10 @@ fn no_command_or_route_changes_a_held_lock_and_each_names_it() {
     run(http, 0, &["snapshot save", &backup]);
     let session = send(http, "PUT", "/v1/session/create", "").expect("a session")["ID"].take();
     for key in ["leader", "other"] {
-        let lock = format!("/v1/kv/app/{key}?acquire={}", session.as_str().expect("an id"));
+        let lock = format!(
+            "/v1/kv/app/{key}?acquire={}",
+            session.as_str().expect("an id")
+        );
         assert_eq!(send(http, "PUT", &lock, "1").expect("a lock"), true);
     }
     let locks = || ["leader", "other"].map(|key| get(http, &format!("/v1/kv/app/{key}")));
@@ -33,7 +36,10 @@ fn no_command_or_route_changes_a_held_lock_and_each_names_it() {
     for (words, value) in [
         (&["kv push", "-yes", "-delete", "app/", &source][..], 3),
         (&["kv undo", "-dry-run", &index, "app/"], 3),
-        (&["snapshot restore", "-dry-run", "-prefix=app/", &backup], 3),
+        (
+            &["snapshot restore", "-dry-run", "-prefix=app/", &backup],
+            3,
+        ),
         (&["snapshot restore", "-prefix=app/", &backup], 0),
     ] {
         let output = run(http, 0, words);
@@ -42,10 +48,16 @@ fn no_command_or_route_changes_a_held_lock_and_each_names_it() {
         for key in ["app/leader", "app/other"] {
             assert_eq!(output.matches(key).count(), 1, "{output}");
         }
-        assert!(!words.contains(&"-dry-run") || output.contains("app/one"), "{output}");
+        assert!(
+            !words.contains(&"-dry-run") || output.contains("app/one"),
+            "{output}"
+        );
         assert_eq!(get(http, "/v1/kv/app/one?raw"), value);
     }
-    assert_has(&run(http, 1, &["kv undo", "-yes", "app/leader"]), "is a held lock");
+    assert_has(
+        &run(http, 1, &["kv undo", "-yes", "app/leader"]),
+        "is a held lock",
+    );
     assert_eq!(locks(), before);
 }
 
@@ -64,13 +76,20 @@ fn the_history_says_who_ended_the_session_of_a_deleted_key() {
     ]);
     for (path, body, author) in [
         ("session/destroy/ID", String::new(), "127.0.0.1"),
-        ("catalog/deregister", r#"{"Node": "n"}"#.to_owned(), "127.0.0.1"),
+        (
+            "catalog/deregister",
+            r#"{"Node": "n"}"#.to_owned(),
+            "127.0.0.1",
+        ),
         ("catalog/register", node("critical"), "server"),
         ("txn", txn.to_string(), "127.0.0.1"),
     ] {
         put("catalog/register", &node("passing"));
         let session = r#"{"Node": "n", "NodeChecks": ["c"], "Behavior": "delete"}"#;
-        let id = put("session/create", session)["ID"].as_str().expect("an id").to_owned();
+        let id = put("session/create", session)["ID"]
+            .as_str()
+            .expect("an id")
+            .to_owned();
         put(&format!("kv/{id}?acquire={id}"), "1");
         put(&path.replace("ID", &id), &body);
         let last = get(http, &format!("/v1/kv/{id}?history&limit=1"));

@@ -13,9 +13,14 @@ use super::{
 fn an_empty_variable_or_directory_never_means_everything() {
     let fleet = Fleet::start(1, "");
     let http = fleet.servers[0].http;
-    ["1", "2"].iter().for_each(|value| _ = push(http, "", &[("one", value)]).expect("a push"));
+    ["1", "2"]
+        .iter()
+        .for_each(|value| _ = push(http, "", &[("one", value)]).expect("a push"));
     let (before, backup) = (get(http, "/v1/kv/?history"), fleet.path("backup"));
-    let (source, backup) = (fleet.source(&[("two", "1")]), backup.to_str().expect("UTF-8"));
+    let (source, backup) = (
+        fleet.source(&[("two", "1")]),
+        backup.to_str().expect("UTF-8"),
+    );
     let empty = fleet.path("empty").display().to_string();
     fs::create_dir(&empty).expect("a directory");
     run(http, 0, &["snapshot save", backup]);
@@ -30,13 +35,20 @@ fn an_empty_variable_or_directory_never_means_everything() {
         (&["kv limits", "-bytes=100"], "-all"),
         (&["kv undo", "-yes", "-recurse", ""], "-all"),
         (&["kv purge", "-yes", "-recurse"], "-all"),
-        (&["sync", "-once", "-prefix=", &format!("-folder={empty}")], "-prefix=/"),
+        (
+            &["sync", "-once", "-prefix=", &format!("-folder={empty}")],
+            "-prefix=/",
+        ),
         (&["run", "-prefix=", "--", "true"], "-prefix=/"),
         (&["snapshot restore", "-prefix=", backup], "is empty"),
     ] {
         assert_has(&run(http, 1, words), advice);
     }
-    for path in ["snapshot?prefx=app/", "kv-purge/?recurse=false", "kv/app/one?dry-run"] {
+    for path in [
+        "snapshot?prefx=app/",
+        "kv-purge/?recurse=false",
+        "kv/app/one?dry-run",
+    ] {
         let answer = request(http, "PUT", &format!("/v1/{path}"), &[], None).expect(path);
         assert_eq!(answer.status, 400, "{path}");
     }
@@ -44,9 +56,21 @@ fn an_empty_variable_or_directory_never_means_everything() {
     assert_eq!(fs::read_dir(&empty).expect("a directory").count(), 0);
 
     fleet.source(&[("broken.json", "{")]);
-    assert_has(&run(http, 1, &["kv push", "-yes", "app/", &source]), "-check=false");
-    run(http, 0, &["kv push", "-yes", "-delete", "-all", "app/", &empty]);
-    assert_eq!(request(http, "GET", "/v1/kv/app/one", &[], None).expect("an answer").status, 404);
+    assert_has(
+        &run(http, 1, &["kv push", "-yes", "app/", &source]),
+        "-check=false",
+    );
+    run(
+        http,
+        0,
+        &["kv push", "-yes", "-delete", "-all", "app/", &empty],
+    );
+    assert_eq!(
+        request(http, "GET", "/v1/kv/app/one", &[], None)
+            .expect("an answer")
+            .status,
+        404
+    );
 }
 
 #[test]
@@ -61,13 +85,21 @@ fn a_restore_saves_what_it_replaces_or_does_not_begin() {
 
     let output = run(http, 0, &["snapshot restore", backup]);
     assert_eq!(value(), 1);
-    let previous = output.split_whitespace().find(|word| word.contains("/before-restore/"));
+    let previous = output
+        .split_whitespace()
+        .find(|word| word.contains("/before-restore/"));
     let previous = std::path::Path::new(previous.expect(&output));
-    run(http, 0, &["snapshot restore", previous.to_str().expect("UTF-8")]);
+    run(
+        http,
+        0,
+        &["snapshot restore", previous.to_str().expect("UTF-8")],
+    );
     assert_eq!(value(), 2);
 
     let directory = previous.parent().expect("a directory");
-    fs::remove_dir_all(directory).and_then(|()| fs::write(directory, "")).expect("a file");
+    fs::remove_dir_all(directory)
+        .and_then(|()| fs::write(directory, ""))
+        .expect("a file");
     assert_has(&run(http, 1, &["snapshot restore", backup]), "-save=false");
     assert_eq!(value(), 2);
     run(http, 0, &["snapshot restore", "-save=false", backup]);
@@ -88,8 +120,12 @@ fn limits_without_a_prefix_warn_and_say_how_to_return() {
     let output = run(http, 0, &["kv limits", "-age=1h", "-history=3"]);
     assert_has(&output, "this sets the limits for ALL keys");
     assert_eq!(get(http, "/v1/kv-limits/")[0]["Age"], "1h0m0s");
-    let line = output.lines().find_map(|line| line.split_once("tribune kv limits "));
-    let words = ["kv limits"].into_iter().chain(line.expect("a command").1.split(' '));
+    let line = output
+        .lines()
+        .find_map(|line| line.split_once("tribune kv limits "));
+    let words = ["kv limits"]
+        .into_iter()
+        .chain(line.expect("a command").1.split(' '));
     assert!(!run(http, 0, &Vec::from_iter(words)).contains("Warning"));
     assert_eq!(get(http, "/v1/kv-limits/"), before);
 }
@@ -116,8 +152,17 @@ fn limits_without_a_prefix_are_set_if_they_delete_no_version() {
     }
     let used = || get(http, "/v1/kv-limits/")[0]["UsedBytes"].take();
     let before = used();
-    assert_has(&run(http, 1, &["kv limits", "-history=1"]), "would permanently delete");
-    for limit in ["-history=2", "-history=2", "-age=1h", &format!("-bytes={before}"), "-reset"] {
+    assert_has(
+        &run(http, 1, &["kv limits", "-history=1"]),
+        "would permanently delete",
+    );
+    for limit in [
+        "-history=2",
+        "-history=2",
+        "-age=1h",
+        &format!("-bytes={before}"),
+        "-reset",
+    ] {
         run(http, 0, &["kv limits", limit]);
     }
     assert_eq!(used(), before);
@@ -137,7 +182,10 @@ fn an_export_can_be_imported_whatever_its_keys_are() {
         let (export, clear) = (run(http, 0, &["kv export"]), "/v1/kv/?recurse");
         send(http, "DELETE", clear, "").expect("a deletion");
         let output = run(http, 0, &["kv import", &export]);
-        assert!(!names.contains(&"/lead") || output.contains("Warning"), "{output}");
+        assert!(
+            !names.contains(&"/lead") || output.contains("Warning"),
+            "{output}"
+        );
         assert_eq!(run(http, 0, &["kv export"]), export);
         send(http, "DELETE", clear, "").expect("a deletion");
     }
@@ -172,12 +220,21 @@ fn a_wait_fails_unless_the_nodes_have_exactly_what_was_meant() {
     // Another key is added while the node runs its command.
     fs::write(fleet.path("a.held"), "").expect("a file");
     let source = fleet.source(&[("one", "2")]);
-    let pushing = spawn(http, &["kv push", "-yes", "-delete", "-wait", "app/", &source]);
+    let pushing = spawn(
+        http,
+        &["kv push", "-yes", "-delete", "-wait", "app/", &source],
+    );
     await_file(&fleet.path("a/one"), "2");
     push(http, "", &[("extra", "1")]).expect("a push");
     fs::remove_file(fleet.path("a.held")).expect("the file");
     assert_has(&finish(pushing, 2), "app/extra");
 
-    let index = format!("-index={}", push(http, "", &[("one", "POISON")]).expect("a push"));
-    assert_has(&run(http, 2, &["kv undo", "-yes", "-wait", &index, "app/"]), "No differences");
+    let index = format!(
+        "-index={}",
+        push(http, "", &[("one", "POISON")]).expect("a push")
+    );
+    assert_has(
+        &run(http, 2, &["kv undo", "-yes", "-wait", &index, "app/"]),
+        "No differences",
+    );
 }

@@ -42,8 +42,15 @@ impl Fleet {
         let commands = AgentCommand::cluster(&program_path(), data.path(), servers);
         let commands = Vec::from_iter(commands.into_iter().map(|server| server.config(config)));
         let mut servers = Vec::from_iter(commands.iter().map(|it| it.spawn().expect("it starts")));
-        servers.iter_mut().for_each(|server| server.wait_until_ready().expect("ready"));
-        Fleet { commands, servers, nodes: Vec::new(), data }
+        servers
+            .iter_mut()
+            .for_each(|server| server.wait_until_ready().expect("ready"));
+        Fleet {
+            commands,
+            servers,
+            nodes: Vec::new(),
+            data,
+        }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -70,17 +77,25 @@ impl Fleet {
     fn recorder(&self, name: &str) -> String {
         let script =
             r#"echo $(cat "$0"/*) >> "$0.seen"; while [ -e "$0.held" ]; do sleep 0.05; done"#;
-        format!(r#"timeout = "2m" command = ["sh", "-c", {script:?}, {:?}]"#, self.path(name))
+        format!(
+            r#"timeout = "2m" command = ["sh", "-c", {script:?}, {:?}]"#,
+            self.path(name)
+        )
     }
 
     fn seen(&self, name: &str) -> Vec<String> {
-        read(&self.path(&format!("{name}.seen"))).lines().map(str::to_owned).collect()
+        read(&self.path(&format!("{name}.seen")))
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Starts client agents, and returns the address of the first.
     fn add(&mut self, nodes: &[AgentCommand]) -> SocketAddr {
         let mut started = Vec::from_iter(nodes.iter().map(|it| it.spawn().expect("it starts")));
-        started.iter_mut().for_each(|node| node.wait_until_ready().expect("ready"));
+        started
+            .iter_mut()
+            .for_each(|node| node.wait_until_ready().expect("ready"));
         self.nodes.append(&mut started);
         nodes[0].http()
     }
@@ -98,7 +113,9 @@ impl Fleet {
 /// Starts a command of the program. Its first word may have a blank, as in `kv push`.
 fn spawn(http: SocketAddr, words: &[&str]) -> Process {
     let mut run = command(program_path());
-    run.args(words[0].split(' ')).arg(format!("-http-addr={http}")).args(&words[1..]);
+    run.args(words[0].split(' '))
+        .arg(format!("-http-addr={http}"))
+        .args(&words[1..]);
     Process::spawn(words[0], &mut run, None).expect("it starts")
 }
 
@@ -110,7 +127,12 @@ fn run(http: SocketAddr, code: i32, words: &[&str]) -> String {
 
 #[track_caller]
 pub fn finish(mut process: Process, code: i32) -> String {
-    assert_eq!(process.wait().expect("its end").code(), Some(code), "{}", process.log());
+    assert_eq!(
+        process.wait().expect("its end").code(),
+        Some(code),
+        "{}",
+        process.log()
+    );
     process.log()
 }
 
@@ -120,7 +142,9 @@ pub fn assert_has(text: &str, part: &str) {
 }
 
 fn send(http: SocketAddr, method: &str, path: &str, body: &str) -> Result<Value> {
-    Ok(serde_json::from_str(&request(http, method, path, &[], Some(body))?.good()?)?)
+    Ok(serde_json::from_str(
+        &request(http, method, path, &[], Some(body))?.good()?,
+    )?)
 }
 
 #[track_caller]
@@ -164,7 +188,11 @@ fn await_states(http: SocketAddr, query: &str, states: &[&str]) {
 
 /// One field of each row.
 pub fn column(rows: &Value, field: &str) -> Vec<Value> {
-    rows.as_array().expect("a list").iter().map(|row| row[field].clone()).collect()
+    rows.as_array()
+        .expect("a list")
+        .iter()
+        .map(|row| row[field].clone())
+        .collect()
 }
 
 /// Empty if there is no such file.

@@ -13,13 +13,21 @@ use crate::support::write_history::StopOnDrop;
 #[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_bad_template_is_named_and_the_old_file_stays() {
     let fleet = Fleet::start(1, "");
-    let (http, template, file) = (fleet.servers[0].http, fleet.path("in.j2"), fleet.path("out"));
+    let (http, template, file) = (
+        fleet.servers[0].http,
+        fleet.path("in.j2"),
+        fleet.path("out"),
+    );
     push(http, "", &[("port", "80"), ("huge", &"x".repeat(500_000))]).expect("a push");
     let render = |source: &str, code| {
         fs::write(&template, source).expect("a file");
         let template = format!("-template={}", template.display());
         let file = format!("-file={}", file.display());
-        run(http, code, &["sync", "-once", "-prefix=app/", &template, &file])
+        run(
+            http,
+            code,
+            &["sync", "-once", "-prefix=app/", &template, &file],
+        )
     };
     render("port {{ key('port') }}", 0);
     let endless = "{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}";
@@ -27,8 +35,14 @@ fn a_bad_template_is_named_and_the_old_file_stays() {
         ("a\n{% if %}", "in.j2:2"),
         ("{{ key('typo') }}", "\"app/typo\" does not exist"),
         (endless, "takes too long"),
-        ("{% set n = namespace() %}{% set n.x = n %}{{ n }}", "nested too deeply"),
-        ("{% for a in range(100) %}{{ keys.huge }}{% endfor %}", "more than 32 MiB"),
+        (
+            "{% set n = namespace() %}{% set n.x = n %}{{ n }}",
+            "nested too deeply",
+        ),
+        (
+            "{% for a in range(100) %}{{ keys.huge }}{% endfor %}",
+            "more than 32 MiB",
+        ),
     ] {
         assert_has(&render(source, 1), why);
         assert_eq!(read(&file), "port 80");
@@ -39,7 +53,11 @@ fn a_bad_template_is_named_and_the_old_file_stays() {
 #[ignore = "needs 2 GB of memory"]
 fn a_template_that_takes_too_much_memory_is_ended() {
     let fleet = Fleet::start(1, "");
-    let (http, template, file) = (fleet.servers[0].http, fleet.path("in.j2"), fleet.path("out"));
+    let (http, template, file) = (
+        fleet.servers[0].http,
+        fleet.path("in.j2"),
+        fleet.path("out"),
+    );
     push(http, "", &[("port", "80")]).expect("a push");
     // The limit on steps counts the 12 MB of text, but not the 2 GB of lists that it becomes.
     let greedy = "{% set lists = ('[[' ~ '[[[[0]]]],' * 1200000 ~ '0]]') | fromjson %}new";
@@ -47,10 +65,21 @@ fn a_template_that_takes_too_much_memory_is_ended() {
     fs::write(&file, "old").expect("a file");
     let template_flag = format!("-template={}", template.display());
     let file_flag = format!("-file={}", file.display());
-    let output = run(http, 1, &["sync", "-once", "-prefix=app/", &template_flag, &file_flag]);
+    let output = run(
+        http,
+        1,
+        &["sync", "-once", "-prefix=app/", &template_flag, &file_flag],
+    );
     assert_has(&output, "needs too much memory");
     // The thread that watches the memory kills. An allocation that Linux refuses aborts.
-    assert_has(&output, if cfg!(tribune_portable) { "SIGKILL" } else { "SIGABRT" });
+    assert_has(
+        &output,
+        if cfg!(tribune_portable) {
+            "SIGKILL"
+        } else {
+            "SIGABRT"
+        },
+    );
     assert_eq!(read(&file), "old");
 }
 
@@ -67,13 +96,18 @@ fn a_value_that_breaks_the_template_of_a_block_is_reported_until_the_next_one() 
     await_states(http, "", &["current"]);
 
     let source = fleet.source(&[("db", "{")]);
-    assert_has(&run(http, 2, &["kv push", "-yes", "-wait", "app/", &source]), "in.j2:1");
+    assert_has(
+        &run(http, 2, &["kv push", "-yes", "-wait", "app/", &source]),
+        "in.j2:1",
+    );
     assert_eq!(read(&file), "1");
     fleet.source(&[("db", r#"{"port":2}"#)]);
     run(http, 0, &["kv push", "-yes", "-wait", "app/", &source]);
     assert_eq!(read(&file), "2");
     let web = r#"{"Name":"web","Address":"127.0.0.9"}"#;
-    fleet.nodes[0].put("/v1/agent/service/register", web).expect("a service");
+    fleet.nodes[0]
+        .put("/v1/agent/service/register", web)
+        .expect("a service");
     await_file(&file, "2 127.0.0.9");
 }
 

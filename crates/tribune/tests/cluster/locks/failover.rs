@@ -38,16 +38,25 @@ fn a_lock_has_one_holder_while_agents_die_hang_and_return() {
         let client = Client::new(Config::new(agent.http.to_string())).expect("a client");
         runtime.spawn(lead(client, server, sender.clone()));
     }
-    let mut leaders = Leaders { changes, current: None };
+    let mut leaders = Leaders {
+        changes,
+        current: None,
+    };
     leaders.next(|| {});
     for (fault, remedy) in [(Signal::KILL, None), (Signal::STOP, Some(Signal::CONT))] {
         let server = leaders.server();
         let other = &cluster.agents[(server + 1) % 3];
         let second = leaders.second_key(other);
-        cluster.agents[server].process.signal(fault).expect("it runs");
+        cluster.agents[server]
+            .process
+            .signal(fault)
+            .expect("it runs");
         leaders.next_in_time(other, &second);
         match remedy {
-            Some(signal) => cluster.agents[server].process.signal(signal).expect("it runs"),
+            Some(signal) => cluster.agents[server]
+                .process
+                .signal(signal)
+                .expect("it runs"),
             None => cluster.restart(server),
         }
     }
@@ -71,9 +80,17 @@ async fn lead(client: Client, server: usize, changes: Sender<Change>) {
         match client.lock("leader").lock_delay(LOCK_DELAY).acquire().await {
             Ok(held) => {
                 let session = Some(held.session_id().to_owned());
-                let _ = changes.send(Change { server, session, at: Instant::now() });
+                let _ = changes.send(Change {
+                    server,
+                    session,
+                    at: Instant::now(),
+                });
                 held.lost().await;
-                let _ = changes.send(Change { server, session: None, at: Instant::now() });
+                let _ = changes.send(Change {
+                    server,
+                    session: None,
+                    at: Instant::now(),
+                });
             }
             Err(error) => assert!(error.is_transient(), "{error}"),
         }
@@ -93,7 +110,10 @@ impl Leaders {
     /// A key that the leader's session holds besides the lock. When the session ends, the servers
     /// free both at the same moment, and their lock-delay ends at the same moment too.
     fn second_key(&self, agent: &Agent) -> String {
-        let session = self.current.as_ref().and_then(|leader| leader.session.as_deref());
+        let session = self
+            .current
+            .as_ref()
+            .and_then(|leader| leader.session.as_deref());
         let session = session.expect("a leader");
         let path = format!("/v1/kv/second-{session}");
         take(agent, &path, session);
@@ -121,7 +141,10 @@ impl Leaders {
         });
         let took = led.saturating_duration_since(free);
         println!("the lock was free for {took:?}, requests took up to {slowest:?}");
-        assert!(took < FREE_TIME_MAX + REQUESTS * slowest, "{took:?} {slowest:?}");
+        assert!(
+            took < FREE_TIME_MAX + REQUESTS * slowest,
+            "{took:?} {slowest:?}"
+        );
     }
 
     /// Waits until a program leads, and says since when. The one before must have ended.
@@ -154,7 +177,11 @@ impl Leaders {
         let (server, at) = (change.server, change.at);
         let before = self.current.take().map(|leader| leader.server);
         let leads = change.session.is_some();
-        assert_eq!(before, (!leads).then_some(server), "server {server} leads: {leads}");
+        assert_eq!(
+            before,
+            (!leads).then_some(server),
+            "server {server} leads: {leads}"
+        );
         self.current = Some(change).filter(|_| leads);
         at
     }

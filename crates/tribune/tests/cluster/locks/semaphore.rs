@@ -26,7 +26,11 @@ fn once_watched(script: &str) -> String {
 
 fn spawn_lock(agent: &Agent, limit: usize, script: &str) -> Process {
     let mut lock = command(program_path());
-    lock.args(["lock", &format!("-n={limit}"), &format!("-http-addr={}", agent.http)]);
+    lock.args([
+        "lock",
+        &format!("-n={limit}"),
+        &format!("-http-addr={}", agent.http),
+    ]);
     lock.args(["job", script]).env("SHELL", "sh");
     Process::spawn("lock", &mut lock, None).expect("it starts")
 }
@@ -42,14 +46,19 @@ fn hold(agent: &Agent, limit: usize) -> (Process, Pid) {
 fn job_of(holder: &mut Process) -> Pid {
     holder.wait_for_log("holds").expect("the lock");
     let log = holder.log();
-    let id = log.split_whitespace().find_map(|word| word.strip_prefix("job=")).expect("an id");
+    let id = log
+        .split_whitespace()
+        .find_map(|word| word.strip_prefix("job="))
+        .expect("an id");
     Pid::from_raw(id.parse().expect("a number")).expect("a process id")
 }
 
 fn sessions(agent: &Agent) -> Vec<String> {
     let list = agent.get("/v1/session/list").expect("the sessions");
     let list: Vec<serde_json::Value> = serde_json::from_str(&list).expect("JSON");
-    list.iter().map(|session| session["ID"].as_str().expect("an id").to_owned()).collect()
+    list.iter()
+        .map(|session| session["ID"].as_str().expect("an id").to_owned())
+        .collect()
 }
 
 fn wait_for_end(job: Pid) {
@@ -89,13 +98,23 @@ fn the_slot_of_a_vanished_holder_stays_taken_for_its_lock_delay() {
             "Limit": 2,
             "Holders": { &holders[0]: true, &holders[1]: true },
         });
-        agent.put(&format!("/v1/kv/{prefix}/.lock?flags={flags}"), &list.to_string()).unwrap();
+        agent
+            .put(
+                &format!("/v1/kv/{prefix}/.lock?flags={flags}"),
+                &list.to_string(),
+            )
+            .unwrap();
         for id in &holders {
-            agent.put(&format!("/v1/kv/{prefix}/{id}?acquire={id}"), "").unwrap();
+            agent
+                .put(&format!("/v1/kv/{prefix}/{id}?acquire={id}"), "")
+                .unwrap();
             output(&agent, &format!("session destroy {id}")).unwrap();
         }
         let timeout = if is_free { "30s" } else { "500ms" };
-        let ran = output(&agent, &format!("lock -n=2 -timeout={timeout} {prefix} true"));
+        let ran = output(
+            &agent,
+            &format!("lock -n=2 -timeout={timeout} {prefix} true"),
+        );
         assert_eq!(ran.is_some(), is_free, "{lock_delay}");
     }
 }
@@ -109,11 +128,17 @@ fn a_contender_whose_session_has_ended_does_not_start_its_program() {
     // Each of the three has a key, and the fourth is `.lock`.
     let keys = || output(&agent, "kv get -keys job/").map(|keys| keys.lines().count());
     wait_until_equal("the keys", &Some(4), || Ok(keys())).unwrap();
-    let session = sessions(&agent).into_iter().find(|id| !of_holders.contains(id)).unwrap();
+    let session = sessions(&agent)
+        .into_iter()
+        .find(|id| !of_holders.contains(id))
+        .unwrap();
     output(&agent, &format!("session destroy {session}")).unwrap();
     tribune_os::posix::kill_process(holders[0].1, Signal::KILL).unwrap();
     assert_eq!(waiter.wait().unwrap().code(), Some(1));
-    assert_eq!(waiter.log(), format!("Lock acquisition failed: session {session:?} is lost\n"));
+    assert_eq!(
+        waiter.log(),
+        format!("Lock acquisition failed: session {session:?} is lost\n")
+    );
 }
 
 #[test]
@@ -129,8 +154,15 @@ fn the_program_ends_when_lock_is_killed() {
 fn the_watchdog_works_without_proc() {
     let agent = start(&AgentCommand::dev(program_path()));
     let mut lock = command("unshare");
-    lock.args(["--mount", "sh", "-c", r#"mount -t tmpfs none /proc && exec "$@""#, "sh"]);
-    lock.arg(program_path()).args(["lock", &format!("-http-addr={}", agent.http), "job"]);
+    lock.args([
+        "--mount",
+        "sh",
+        "-c",
+        r#"mount -t tmpfs none /proc && exec "$@""#,
+        "sh",
+    ]);
+    lock.arg(program_path())
+        .args(["lock", &format!("-http-addr={}", agent.http), "job"]);
     lock.arg(once_watched(STUBBORN));
     let mut holder = Process::spawn("lock", lock.env("SHELL", "sh"), None).unwrap();
     let job = job_of(&mut holder);
@@ -207,7 +239,10 @@ fn relay_with_errors(mut client: TcpStream, agent: SocketAddr, failing: &[&str])
     let mut buffer = [0; 4096];
     while let length @ 1.. = client.read(&mut buffer)? {
         let request = &buffer[..length];
-        if failing.iter().any(|prefix| request.starts_with(prefix.as_bytes())) {
+        if failing
+            .iter()
+            .any(|prefix| request.starts_with(prefix.as_bytes()))
+        {
             client.write_all(NO_LEADER)?;
         } else {
             server.write_all(request)?;
@@ -231,12 +266,21 @@ fn a_failed_cleanup_is_an_error_only_if_the_lock_stays_held() {
     for (number, (limit, failing, message, exit_code)) in CASES.into_iter().enumerate() {
         let relay = start_relay(move |client| relay_with_errors(client, address, failing));
         let mut lock = command(program_path());
-        lock.args(["lock", "-verbose", &format!("-n={limit}"), &format!("-http-addr={relay}")]);
+        lock.args([
+            "lock",
+            "-verbose",
+            &format!("-n={limit}"),
+            &format!("-http-addr={relay}"),
+        ]);
         lock.args(["-shell=false", &format!("job-{number}"), "true"]);
         let mut holder = Process::spawn("lock", &mut lock, None).unwrap();
         let status = holder.wait().unwrap();
         let log = holder.log();
-        assert_eq!(status.code(), Some(exit_code), "-n={limit}, {failing:?}: {log}");
+        assert_eq!(
+            status.code(),
+            Some(exit_code),
+            "-n={limit}, {failing:?}: {log}"
+        );
         assert!(log.contains(message), "-n={limit}, {failing:?}: {log}");
     }
 }
@@ -273,7 +317,10 @@ fn a_contender_gets_its_slot_although_writes_are_slow() {
     let line = format!("lock -n=2 -timeout=8s -http-addr={relay} job true");
     let started = std::time::Instant::now();
     assert!(output(&agent, &line).is_some());
-    assert!(started.elapsed() >= SLOW_WRITE_TIME, "the relay has not seen the write");
+    assert!(
+        started.elapsed() >= SLOW_WRITE_TIME,
+        "the relay has not seen the write"
+    );
 }
 
 #[test]

@@ -95,15 +95,25 @@ fn every_page_is_played_and_in_the_index() {
     let index = std::fs::read_to_string(folder.join("README.md")).expect("the index");
     let mut found = BTreeSet::new();
     let list = |folder| {
-        std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+        std::fs::read_dir(folder)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
     };
     for path in list(folder.clone())
         .chain(list(folder.clone()).flat_map(list))
         .filter(|path| path.is_file())
     {
-        let name = path.strip_prefix(&folder).expect("a page").to_string_lossy();
+        let name = path
+            .strip_prefix(&folder)
+            .expect("a page")
+            .to_string_lossy();
         let page = name.strip_suffix(".md").expect("only pages").to_owned();
-        assert!(page == "README" || index.contains(&format!("({name})")), "{name} is not in it");
+        assert!(
+            page == "README" || index.contains(&format!("({name})")),
+            "{name} is not in it"
+        );
         found.insert(page);
     }
     // The project's README and the translations are in other folders.

@@ -12,7 +12,9 @@ pub struct Step {
 
 impl Step {
     fn waits_for_nothing(&self) -> bool {
-        let What::Run(run) = &self.what else { return false };
+        let What::Run(run) = &self.what else {
+            return false;
+        };
         run.eventually && run.expected.is_none()
     }
 }
@@ -85,7 +87,11 @@ pub fn parse(page: &str) -> Result<Vec<Step>, Complaint> {
         }
         let last = steps.last_mut().filter(|_| follows);
         if info == "text" {
-            if let Some(Step { what: What::Run(run), .. }) = last {
+            if let Some(Step {
+                what: What::Run(run),
+                ..
+            }) = last
+            {
                 run.expected = Some(Expected { line: number, text });
             }
             follows = false;
@@ -94,7 +100,11 @@ pub fn parse(page: &str) -> Result<Vec<Step>, Complaint> {
         match parse_block(info) {
             Ok(Some(what)) => {
                 follows = true;
-                steps.push(Step { line: number, what, text });
+                steps.push(Step {
+                    line: number,
+                    what,
+                    text,
+                });
             }
             Ok(None) => follows = false,
             Err(what) => return complain(what),
@@ -119,12 +129,14 @@ fn parse_block(info: &str) -> Result<Option<What>, String> {
         }
         ("sh", "") => Ok(Some(What::Run(Run::default()))),
         ("sh", "agent") if argument.is_empty() => Ok(Some(What::Agent)),
-        ("sh", "alone") if argument.is_empty() => {
-            Ok(Some(What::Run(Run { alone: true, ..Run::default() })))
-        }
-        ("sh", "eventually") if argument.is_empty() => {
-            Ok(Some(What::Run(Run { eventually: true, ..Run::default() })))
-        }
+        ("sh", "alone") if argument.is_empty() => Ok(Some(What::Run(Run {
+            alone: true,
+            ..Run::default()
+        }))),
+        ("sh", "eventually") if argument.is_empty() => Ok(Some(What::Run(Run {
+            eventually: true,
+            ..Run::default()
+        }))),
         ("sh", "no-run") if !argument.is_empty() => Ok(None),
         ("sh", "no-run") => Err("`no-run` is followed by the reason".to_owned()),
         ("sh", _) => Err(format!("`sh {rest}` is not known")),
@@ -167,24 +179,38 @@ pub fn compare(expected: &str, found: &str) -> Option<Difference> {
             // After dots, many lines may be the different one: report the first.
             let line = before.first().copied().unwrap_or(0);
             let expected = (*pattern).to_owned();
-            return Some(Difference { line: number, expected, found: shown(line) });
+            return Some(Difference {
+                line: number,
+                expected,
+                found: shown(line),
+            });
         }
     }
     if taken.last() == Some(&found.len()) {
         return None;
     }
     let line = taken.last().copied().unwrap_or(0);
-    Some(Difference { line: expected.len(), expected: "the end".to_owned(), found: shown(line) })
+    Some(Difference {
+        line: expected.len(),
+        expected: "the end".to_owned(),
+        found: shown(line),
+    })
 }
 
 /// True if a line matches its pattern.
 fn matches(pattern: &str, line: &str) -> bool {
     let mut parts = pattern.split(DOTS);
-    let Some(mut rest) = line.strip_prefix(parts.next().unwrap_or_default()) else { return false };
+    let Some(mut rest) = line.strip_prefix(parts.next().unwrap_or_default()) else {
+        return false;
+    };
     let mut parts: Vec<&str> = parts.collect();
-    let Some(last) = parts.pop() else { return rest.is_empty() };
+    let Some(last) = parts.pop() else {
+        return rest.is_empty();
+    };
     for part in parts {
-        let Some((_, behind)) = rest.split_once(part) else { return false };
+        let Some((_, behind)) = rest.split_once(part) else {
+            return false;
+        };
         rest = behind;
     }
     rest.ends_with(last)
@@ -200,7 +226,11 @@ mod tests {
     use super::*;
 
     fn run(text: &str, line: usize, run: Run) -> Step {
-        Step { line, what: What::Run(run), text: text.to_owned() }
+        Step {
+            line,
+            what: What::Run(run),
+            text: text.to_owned(),
+        }
     }
 
     #[test]
@@ -212,14 +242,49 @@ mod tests {
             ```text\nfour\n```\n```json\n{}\n```\n```sh eventually\nfive\n```\n```text\n5\n```\n\
             ```sh alone\nsix\n```\n";
         let steps = parse(page).unwrap();
-        let of = |line, text: &str| Some(Expected { line, text: text.to_owned() });
+        let of = |line, text: &str| {
+            Some(Expected {
+                line,
+                text: text.to_owned(),
+            })
+        };
         let expected = [
-            Step { line: 2, what: What::Agent, text: "tribune agent -dev\n".to_owned() },
-            Step { line: 6, what: What::File("conf/a.hcl".to_owned()), text: "x = 1\n".to_owned() },
-            run("one\n", 9, Run { expected: of(13, "1\n"), ..Run::default() }),
+            Step {
+                line: 2,
+                what: What::Agent,
+                text: "tribune agent -dev\n".to_owned(),
+            },
+            Step {
+                line: 6,
+                what: What::File("conf/a.hcl".to_owned()),
+                text: "x = 1\n".to_owned(),
+            },
+            run(
+                "one\n",
+                9,
+                Run {
+                    expected: of(13, "1\n"),
+                    ..Run::default()
+                },
+            ),
             run("three\n", 22, Run::default()),
-            run("five\n", 32, Run { eventually: true, expected: of(35, "5\n"), ..Run::default() }),
-            run("six\n", 38, Run { alone: true, ..Run::default() }),
+            run(
+                "five\n",
+                32,
+                Run {
+                    eventually: true,
+                    expected: of(35, "5\n"),
+                    ..Run::default()
+                },
+            ),
+            run(
+                "six\n",
+                38,
+                Run {
+                    alone: true,
+                    ..Run::default()
+                },
+            ),
         ];
         assert_eq!(steps, expected);
     }
@@ -228,7 +293,11 @@ mod tests {
     fn invalid_blocks_are_reported_with_their_line() {
         let check = |page: &str, line: usize, what: &str| {
             let complaint = parse(page).unwrap_err();
-            assert_eq!((complaint.line, complaint.what.contains(what)), (line, true), "{page}");
+            assert_eq!(
+                (complaint.line, complaint.what.contains(what)),
+                (line, true),
+                "{page}"
+            );
         };
         check("x\n```sh\none\n", 2, "without its end");
         check("```sh no-run\none\n```\n", 1, "the reason");
@@ -237,14 +306,22 @@ mod tests {
         check("- a\n  ```sh\n  one\n  ```\n", 2, "begins its line");
         check("```hcl ../x.hcl\n```\n", 1, "outside");
         check("```hcl /etc/x.hcl\n```\n", 1, "outside");
-        check("```sh eventually\none\n```\nNothing.\n", 1, "what to wait for");
+        check(
+            "```sh eventually\none\n```\nNothing.\n",
+            1,
+            "what to wait for",
+        );
     }
 
     #[test]
     fn a_wrong_output_is_caught_where_it_is_wrong() {
         let check = |expected: &str, found: &str, line: usize, seen: &str| {
             let difference = compare(expected, found).expect("a difference");
-            assert_eq!((difference.line, difference.found.as_str()), (line, seen), "{expected}");
+            assert_eq!(
+                (difference.line, difference.found.as_str()),
+                (line, seen),
+                "{expected}"
+            );
         };
         check("a\nb\n", "a\nc\n", 1, "c");
         check("a\n", "", 0, "the end");

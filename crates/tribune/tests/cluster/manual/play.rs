@@ -48,19 +48,29 @@ impl Player {
         let stage = Stage::new();
         let shell = Shell::start(stage.folder.path(), &stage.variables);
         let targets = Targets::start(stage.address, stage.folder.path());
-        Player { shell, _targets: targets, stage, has_agent: false }
+        Player {
+            shell,
+            _targets: targets,
+            stage,
+            has_agent: false,
+        }
     }
 
     fn play(&mut self, steps: &[Step]) -> Result<(), Complaint> {
         for step in steps {
-            let at = |what| Complaint { line: step.line, what };
+            let at = |what| Complaint {
+                line: step.line,
+                what,
+            };
             match &step.what {
                 What::File(name) => self.write(name, &step.text),
                 What::Agent => self.start(&step.text).map_err(at)?,
                 What::Run(run) => {
                     if run.alone {
                         self.has_agent = true;
-                        self.stage.stop_agent().map_err(|error| at(format!("{error:#}")))?;
+                        self.stage
+                            .stop_agent()
+                            .map_err(|error| at(format!("{error:#}")))?;
                     } else if !self.has_agent {
                         self.start(AGENT).map_err(at)?;
                     }
@@ -79,7 +89,9 @@ impl Player {
 
     fn start(&mut self, command: &str) -> Result<(), String> {
         self.has_agent = true;
-        self.stage.start_agent(command).map_err(|error| format!("{error:#}"))
+        self.stage
+            .start_agent(command)
+            .map_err(|error| format!("{error:#}"))
     }
 
     fn run(&mut self, step: &Step, run: &Run) -> Result<(), Complaint> {
@@ -93,7 +105,9 @@ impl Player {
                 line: step.line,
                 what: format!("{what}\nthe agent:\n{}", self.stage.log()),
             })?;
-            let Err(complaint) = self.judge(&ended, run.expected.as_ref()) else { return Ok(()) };
+            let Err(complaint) = self.judge(&ended, run.expected.as_ref()) else {
+                return Ok(());
+            };
             if !run.eventually || Instant::now() > deadline {
                 return Err(complaint);
             }
@@ -104,7 +118,9 @@ impl Player {
     fn judge(&self, ended: &Ended, expected: Option<&Expected>) -> Result<(), Complaint> {
         let said = self.stage.on_page(&ended.text);
         let Some(expected) = expected else {
-            let Some((line, code)) = &ended.failed else { return Ok(()) };
+            let Some((line, code)) = &ended.failed else {
+                return Ok(());
+            };
             let what = format!("ended with {code} and said:\n{said}");
             return Err(Complaint { line: *line, what });
         };
@@ -143,9 +159,19 @@ mod tests {
         };
         let wrong = judged(&page("127.0.0.1\nc")).unwrap_err();
         assert_eq!(wrong.line, 10, "{}", wrong.what);
-        assert!(wrong.what.starts_with("\"c\" is expected and not \"b\""), "{}", wrong.what);
+        assert!(
+            wrong.what.starts_with("\"c\" is expected and not \"b\""),
+            "{}",
+            wrong.what
+        );
         let failed = judged(&page("127.0.0.1\n...")).unwrap_err();
         assert_eq!(failed.line, 17, "{}", failed.what);
-        assert!(failed.what.starts_with("ended with 1 and said:\nin a file\n"), "{}", failed.what);
+        assert!(
+            failed
+                .what
+                .starts_with("ended with 1 and said:\nin a file\n"),
+            "{}",
+            failed.what
+        );
     }
 }

@@ -37,9 +37,15 @@ impl Shell {
         let own = folder.join(".blocks");
         std::fs::create_dir_all(&own).expect("a folder");
         let mut command = Command::new("bash");
-        command.args(["--noprofile", "--norc", "-s"]).current_dir(folder).process_group(0);
+        command
+            .args(["--noprofile", "--norc", "-s"])
+            .current_dir(folder)
+            .process_group(0);
         command.envs(variables.iter().map(|(name, value)| (name, value)));
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
         let mut process = command.spawn().expect("bash starts");
         let input = process.stdin.take().expect("its input");
         let lines = BufReader::new(process.stdout.take().expect("its output")).lines();
@@ -51,7 +57,13 @@ impl Shell {
                 }
             }
         });
-        Shell { process, input, ended, folder: own, count: 0 }
+        Shell {
+            process,
+            input,
+            ended,
+            folder: own,
+            count: 0,
+        }
     }
 
     /// Runs the text of a block at this line of the page, after a pause. A strict block stops at
@@ -97,9 +109,9 @@ impl Shell {
                 let failed = line.parse().ok().map(|line| (line, code.to_owned()));
                 Ok(Ended { text, failed })
             }
-            Err(RecvTimeoutError::Timeout) => {
-                Err(format!("did not end within {BLOCK_TIME_MAX:?} and said:\n{text}"))
-            }
+            Err(RecvTimeoutError::Timeout) => Err(format!(
+                "did not end within {BLOCK_TIME_MAX:?} and said:\n{text}"
+            )),
             Err(RecvTimeoutError::Disconnected) => {
                 Err(format!("ended the shell and said:\n{text}"))
             }
@@ -126,12 +138,24 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let mut shell = Shell::start(folder.path(), &[("GIVEN", "g".to_owned())]);
         assert_eq!(shell.run("x=1\n", 7, true, NOW).unwrap().text, "");
-        let said = shell.run("echo $x $GIVEN\necho bad >&2\n", 9, true, NOW).unwrap();
+        let said = shell
+            .run("echo $x $GIVEN\necho bad >&2\n", 9, true, NOW)
+            .unwrap();
         assert_eq!((said.text.as_str(), said.failed), ("1 g\nbad\n", None));
-        let said = shell.run("if false; then x=2; fi\nfalse\necho no\n", 20, true, NOW).unwrap();
-        assert_eq!((said.text.as_str(), said.failed), ("", Some((21, "1".to_owned()))));
-        let said = shell.run("sh -c 'exit 7'\necho no\n", 25, true, NOW).unwrap();
-        assert_eq!((said.text.as_str(), said.failed), ("", Some((25, "7".to_owned()))));
+        let said = shell
+            .run("if false; then x=2; fi\nfalse\necho no\n", 20, true, NOW)
+            .unwrap();
+        assert_eq!(
+            (said.text.as_str(), said.failed),
+            ("", Some((21, "1".to_owned())))
+        );
+        let said = shell
+            .run("sh -c 'exit 7'\necho no\n", 25, true, NOW)
+            .unwrap();
+        assert_eq!(
+            (said.text.as_str(), said.failed),
+            ("", Some((25, "7".to_owned())))
+        );
         let said = shell.run("false\necho yes\n", 30, false, NOW).unwrap();
         assert_eq!((said.text.as_str(), said.failed), ("yes\n", None));
         let refused = shell.run("echo last\nexit 3\n", 40, true, NOW).unwrap_err();

@@ -55,16 +55,26 @@ impl Stage {
             ("PATH", format!("{}:{path}", programs.display())),
             ("CONSUL_HTTP_ADDR", format!("{address}:8500")),
             // Pages about containers use the test's own engine.
-            ("DOCKER_HOST", format!("unix://{}/{ENGINE_SOCKET}", folder.path().display())),
+            (
+                "DOCKER_HOST",
+                format!("unix://{}/{ENGINE_SOCKET}", folder.path().display()),
+            ),
             ("LC_ALL", "C".to_owned()),
             ("SHELL", "/bin/sh".to_owned()),
         ];
-        Stage { agent: None, folder, address, _reservation: reservation, variables }
+        Stage {
+            agent: None,
+            folder,
+            address,
+            _reservation: reservation,
+            variables,
+        }
     }
 
     /// A text of the page with the addresses of this environment.
     pub fn on_stage(&self, text: &str) -> String {
-        text.replace("localhost", "127.0.0.1").replace(HERE, &self.network())
+        text.replace("localhost", "127.0.0.1")
+            .replace(HERE, &self.network())
     }
 
     /// Output from this environment with the addresses of the page.
@@ -92,7 +102,9 @@ impl Stage {
         self.stop_agent()?;
         let (address, command) = (self.address, self.on_stage(command.trim()));
         let mut shell = Command::new("bash");
-        shell.arg("-c").arg(format!("exec {command} -bind={address} -client={address}"));
+        shell
+            .arg("-c")
+            .arg(format!("exec {command} -bind={address} -client={address}"));
         shell.envs(self.variables.iter().map(|(name, value)| (name, value)));
         shell.current_dir(self.folder.path()).process_group(0);
         let http = SocketAddr::from((address, PORTS[0]));
@@ -102,7 +114,10 @@ impl Stage {
 
     /// The last output of the agent.
     pub fn log(&self) -> String {
-        self.agent.as_ref().map(|agent| agent.process.last_lines()).unwrap_or_default()
+        self.agent
+            .as_ref()
+            .map(|agent| agent.process.last_lines())
+            .unwrap_or_default()
     }
 }
 
@@ -110,8 +125,9 @@ impl Stage {
 pub fn reserve_network() -> (Ipv4Addr, OwnedFd) {
     // Any start is right. This one rarely meets another process, or a network that was just used.
     static PAGES: AtomicU32 = AtomicU32::new(0);
-    let first =
-        std::process::id().wrapping_mul(64).wrapping_add(PAGES.fetch_add(1, Ordering::Relaxed));
+    let first = std::process::id()
+        .wrapping_mul(64)
+        .wrapping_add(PAGES.fetch_add(1, Ordering::Relaxed));
     for next in 0..NETWORKS {
         let network = FIRST_NETWORK | (first.wrapping_add(next) % NETWORKS) << 8;
         let last_port = (Ipv4Addr::from(network | 254), u16::MAX);

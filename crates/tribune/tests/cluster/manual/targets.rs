@@ -34,10 +34,20 @@ impl Targets {
     /// Starts all targets on an address, and those with a socket in a folder.
     pub fn start(address: Ipv4Addr, folder: &Path) -> Targets {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let runtime = builder.worker_threads(1).enable_all().build().expect("a runtime");
+        let runtime = builder
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .expect("a runtime");
         let listen = |port| runtime.block_on(TcpListener::bind((address, port)));
-        let (grpc, tls) = (listen(GRPC_PORT).expect("a port"), listen(TLS_PORT).expect("a port"));
-        runtime.spawn(accept(grpc, |stream| async move { speak_grpc(stream).await }));
+        let (grpc, tls) = (
+            listen(GRPC_PORT).expect("a port"),
+            listen(TLS_PORT).expect("a port"),
+        );
+        runtime.spawn(accept(
+            grpc,
+            |stream| async move { speak_grpc(stream).await },
+        ));
         let acceptor = acceptor();
         runtime.spawn(accept(tls, move |stream| {
             let acceptor = acceptor.clone();
@@ -63,7 +73,9 @@ async fn accept<F: Future<Output = ()> + Send + 'static>(
 
 /// Reports every service as serving, except those whose name ends with `sick`.
 async fn speak_grpc(stream: TcpStream) {
-    let Ok(mut connection) = server::handshake(stream).await else { return };
+    let Ok(mut connection) = server::handshake(stream).await else {
+        return;
+    };
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         let answer = async {
             let mut question = request.into_body();
@@ -74,7 +86,9 @@ async fn speak_grpc(stream: TcpStream) {
             let mut head = Response::new(());
             let kind = HeaderValue::from_static("application/grpc");
             head.headers_mut().insert("content-type", kind);
-            let Ok(mut body) = respond.send_response(head, false) else { return };
+            let Ok(mut body) = respond.send_response(head, false) else {
+                return;
+            };
             let status = if is_sick { 2 } else { 1 };
             let _ = body.send_data(Bytes::from(vec![0, 0, 0, 0, 2, 8, status]), false);
             let mut trailers = HeaderMap::new();
@@ -112,19 +126,28 @@ async fn run_engine(listener: UnixListener) {
     let (mut commands, mut codes) = (Vec::new(), Vec::new());
     while let Ok((stream, _)) = listener.accept().await {
         let mut stream = BufReader::new(stream);
-        let Some((line, body)) = request(&mut stream).await else { continue };
-        let path: Vec<&str> = line.split(['/', ' ']).filter(|part| !part.is_empty()).collect();
+        let Some((line, body)) = request(&mut stream).await else {
+            continue;
+        };
+        let path: Vec<&str> = line
+            .split(['/', ' '])
+            .filter(|part| !part.is_empty())
+            .collect();
         let number = path.get(2).and_then(|id| id.parse::<usize>().ok());
         let known = number.filter(|number| *number < commands.len());
         let answer = match (path.as_slice(), known) {
             (["POST", "containers", CONTAINER, "exec", ..], _) => {
                 commands.push(program(&body));
                 codes.push(None);
-                json("201 Created", &format!(r#"{{"Id":"{}"}}"#, commands.len() - 1))
+                json(
+                    "201 Created",
+                    &format!(r#"{{"Id":"{}"}}"#, commands.len() - 1),
+                )
             }
-            (["POST", "containers", other, "exec", ..], _) => {
-                json("404 Not Found", &format!(r#"{{"message":"No such container: {other}"}}"#))
-            }
+            (["POST", "containers", other, "exec", ..], _) => json(
+                "404 Not Found",
+                &format!(r#"{{"message":"No such container: {other}"}}"#),
+            ),
             (["POST", "exec", _, "start", ..], Some(number)) => {
                 let output = run(&commands[number]);
                 codes[number] = output.status.code();
@@ -132,7 +155,10 @@ async fn run_engine(listener: UnixListener) {
             }
             (["GET", "exec", _, "json", ..], Some(number)) => {
                 let code = codes[number].map_or("null".to_owned(), |code: i32| code.to_string());
-                json("200 OK", &format!(r#"{{"Running":false,"ExitCode":{code}}}"#))
+                json(
+                    "200 OK",
+                    &format!(r#"{{"Running":false,"ExitCode":{code}}}"#),
+                )
             }
             _ => json("404 Not Found", r#"{"message":"page not found"}"#),
         };
@@ -164,12 +190,17 @@ async fn request(stream: &mut BufReader<UnixStream>) -> Option<(String, Vec<u8>)
 fn program(exec: &[u8]) -> Vec<String> {
     let exec: serde_json::Value = serde_json::from_slice(exec).expect("a request is JSON");
     let words = exec["Cmd"].as_array().into_iter().flatten();
-    words.filter_map(|word| word.as_str().map(str::to_owned)).collect()
+    words
+        .filter_map(|word| word.as_str().map(str::to_owned))
+        .collect()
 }
 
 fn run(words: &[String]) -> Output {
     let (program, arguments) = words.split_first().expect("a program");
-    std::process::Command::new(program).args(arguments).output().expect("a program of this machine")
+    std::process::Command::new(program)
+        .args(arguments)
+        .output()
+        .expect("a program of this machine")
 }
 
 /// The output of a program as frames: the number of the stream, the length and the bytes.

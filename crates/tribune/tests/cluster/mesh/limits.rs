@@ -14,26 +14,37 @@ pub(super) const LISTENERS: &str = "type.googleapis.com/envoy.config.listener.v3
 const SECRETS: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
 
 fn capped(command: AgentCommand) -> AgentCommand {
-    command.ulimit("-v 1048576").config("limits { http_max_conns_per_client = 1000 }")
+    command
+        .ulimit("-v 1048576")
+        .config("limits { http_max_conns_per_client = 1000 }")
 }
 
 fn start(folder: &Path) -> (AgentCommand, Agent) {
     let command = capped(crate::server(folder));
     let agent = crate::start(&command);
     let defaults = json!({ "Kind": "proxy-defaults", "Config": { "protocol": "http" } });
-    agent.put("/v1/config", &defaults.to_string()).expect("an entry");
+    agent
+        .put("/v1/config", &defaults.to_string())
+        .expect("an entry");
     (command, agent)
 }
 
 fn assert_alive(agent: &mut Agent) {
-    agent.put("/v1/kv/alive", "1").expect("the agent serves others");
+    agent
+        .put("/v1/kv/alive", "1")
+        .expect("the agent serves others");
     let peak_mib = agent.process.memory_kib("VmPeak").expect("a figure") >> 10;
-    println!("{}: {peak_mib} MiB", std::thread::current().name().unwrap_or_default());
+    println!(
+        "{}: {peak_mib} MiB",
+        std::thread::current().name().unwrap_or_default()
+    );
 }
 
 fn write(at: SocketAddr, method: &str, path: &str, body: &Value) -> Answer {
     let mut connection = Connection::open_for_long_work(at).expect("a connection");
-    connection.send(method, path, body.to_string().as_bytes()).expect("an answer")
+    connection
+        .send(method, path, body.to_string().as_bytes())
+        .expect("an answer")
 }
 
 /// Writes until that is refused, and returns the number of writes before.
@@ -44,8 +55,14 @@ fn fill(
     nth: impl Fn(usize) -> Value,
 ) -> usize {
     let mut answers = (0..2000).map(|number| (number, write(at, method, path, &nth(number))));
-    let (count, refusal) = answers.find(|(_, answer)| answer.status != 200).expect("a refusal");
-    assert!(refusal.status == 400 && refusal.text().contains(limit), "{}", refusal.text());
+    let (count, refusal) = answers
+        .find(|(_, answer)| answer.status != 200)
+        .expect("a refusal");
+    assert!(
+        refusal.status == 400 && refusal.text().contains(limit),
+        "{}",
+        refusal.text()
+    );
     count
 }
 
@@ -56,13 +73,19 @@ fn status_of(at: SocketAddr, path: &str) -> u16 {
     let (mut response, mut line) = (BufReader::new(stream), String::new());
     response.read_line(&mut line).expect("a response");
     std::io::copy(&mut response, &mut std::io::sink()).expect("a body");
-    line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status")
+    line.split(' ')
+        .nth(1)
+        .and_then(|status| status.parse().ok())
+        .expect("a status")
 }
 
 fn at_once<T: Send>(count: usize, work: impl Fn() -> T + Sync) -> Vec<T> {
     std::thread::scope(|scope| {
         let threads = Vec::from_iter((0..count).map(|_| scope.spawn(&work)));
-        threads.into_iter().map(|thread| thread.join().expect("a result")).collect()
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("a result"))
+            .collect()
     })
 }
 
@@ -72,8 +95,13 @@ fn assert_readable(at: SocketAddr, path: &str) {
     // Blocking queries with different indexes do not share an answer.
     let index = std::sync::atomic::AtomicU64::new(0);
     let next_index = || index.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    let statuses = at_once(12, || status_of(at, &format!("{path}?index={}", next_index())));
-    assert!(statuses.iter().all(|status| [200, 429].contains(status)), "{path}: {statuses:?}");
+    let statuses = at_once(12, || {
+        status_of(at, &format!("{path}?index={}", next_index()))
+    });
+    assert!(
+        statuses.iter().all(|status| [200, 429].contains(status)),
+        "{path}: {statuses:?}"
+    );
 }
 
 fn names(count: usize) -> impl Iterator<Item = String> {
@@ -84,7 +112,10 @@ fn names(count: usize) -> impl Iterator<Item = String> {
 #[cfg_attr(tribune_portable, ignore = "needs Linux to limit and measure memory")]
 fn a_sidecar_whose_plan_does_not_fit_still_gets_a_deny() {
     let command = capped(AgentCommand::dev(program_path()));
-    let agent = command.config("connect { run_sidecars = true }").start().unwrap();
+    let agent = command
+        .config("connect { run_sidecars = true }")
+        .start()
+        .unwrap();
     let at = agent.http;
     write_entry(at, "service-defaults", "db", r#"Protocol = "http""#);
     let (upstream, port, sidecar_port) = (register_web(at, "db"), application("db"), free_port());
@@ -94,11 +125,15 @@ fn a_sidecar_whose_plan_does_not_fit_still_gets_a_deny() {
         let proxy = json!({ "Upstreams": Value::from_iter(ports.iter().map(upstream)) });
         let sidecar = json!({ "SidecarService": { "Port": sidecar_port, "Proxy": proxy } });
         let service = json!({ "Name": "db", "Port": port, "Connect": sidecar });
-        agent.put("/v1/agent/service/register", &service.to_string()).unwrap();
+        agent
+            .put("/v1/agent/service/register", &service.to_string())
+            .unwrap();
     };
     let await_status = |to, status| {
-        wait_until_equal("the status", &status, || Ok(send(to, "", "GET", "/", "")?.status))
-            .unwrap();
+        wait_until_equal("the status", &status, || {
+            Ok(send(to, "", "GET", "/", "")?.status)
+        })
+        .unwrap();
     };
     register_db(&[]);
     await_status(upstream, 200);
@@ -111,7 +146,10 @@ fn a_sidecar_whose_plan_does_not_fit_still_gets_a_deny() {
     register_db(&[own_upstream]);
     cli(at, "intention delete", "web db").unwrap();
     await_status(upstream, 200);
-    wait_until("the upstream", || Ok(TcpStream::connect(local(own_upstream)).map(drop)?)).unwrap();
+    wait_until("the upstream", || {
+        Ok(TcpStream::connect(local(own_upstream)).map(drop)?)
+    })
+    .unwrap();
 }
 
 #[test]
@@ -124,12 +162,17 @@ fn a_long_match_is_answered_and_one_that_can_never_fit_names_its_limit() {
         let source = |name| json!({ "Name": name, "Action": "allow", "Description": description });
         let sources = Value::from_iter(names(500).map(source));
         let entry = json!({ "Kind": "service-intentions", "Name": "*", "Sources": sources });
-        write(agent.http, "PUT", "/v1/config", &entry).good().unwrap();
+        write(agent.http, "PUT", "/v1/config", &entry)
+            .good()
+            .unwrap();
     };
     // In a response, each of these characters takes six bytes.
     write_sources(&"<".repeat(300));
     let refusal = send(agent.http, "", "GET", &path, "").unwrap();
-    assert!(refusal.status == 400 && refusal.text().contains("341 MiB"), "{refusal:?}");
+    assert!(
+        refusal.status == 400 && refusal.text().contains("341 MiB"),
+        "{refusal:?}"
+    );
     write_sources("");
     assert_eq!(status_of(agent.http, &path), 200);
 }
@@ -140,8 +183,12 @@ fn full_tables_can_be_listed_saved_restored_and_shrunk() {
     let folder = temp_dir();
     let (server, mut agent) = start(&folder.path().join("server"));
     let (at, data) = (agent.http, folder.path().join("client"));
-    let client =
-        AgentCommand::client(program_path(), "client", &data, std::slice::from_ref(&server));
+    let client = AgentCommand::client(
+        program_path(),
+        "client",
+        &data,
+        std::slice::from_ref(&server),
+    );
     let mut client = capped(client).start().unwrap();
     let sources =
         Value::from_iter(names(7000).map(|name| json!({ "Name": name, "Action": "deny" })));
@@ -160,7 +207,11 @@ fn full_tables_can_be_listed_saved_restored_and_shrunk() {
     let service = json!({ "Service": "web", "Tags": vec!["t".repeat(1000); 60] });
     let query = |number| json!({ "Name": format!("q{number}"), "Service": service });
     assert!(fill(at, ("POST", "/v1/query"), "50331648 bytes", query) > 800);
-    for path in ["/v1/config/service-defaults", "/v1/connect/intentions", "/v1/query"] {
+    for path in [
+        "/v1/config/service-defaults",
+        "/v1/connect/intentions",
+        "/v1/query",
+    ] {
         assert_readable(at, path);
         assert_readable(client.http, path);
     }
@@ -193,8 +244,16 @@ fn small_requests_that_decode_or_compile_to_much_are_refused() {
     for ((method, path), body, cause) in [
         (entries, router(json!(vec![0; 500_000])), "50000 values"),
         (entries, router(json!(vec![0; 49_000])), "Routes[0]"),
-        (entries, router(json!(vec![json!({}); 24_000])), "4096 steps"),
-        (entries, with_regex(r"\pL".repeat(100_000)), "8192 character classes"),
+        (
+            entries,
+            router(json!(vec![json!({}); 24_000])),
+            "4096 steps",
+        ),
+        (
+            entries,
+            with_regex(r"\pL".repeat(100_000)),
+            "8192 character classes",
+        ),
         (entries, resolver, "Failover[k"),
         (queries, query, "262144 bytes"),
     ] {
@@ -202,7 +261,11 @@ fn small_requests_that_decode_or_compile_to_much_are_refused() {
         let alone = write(at, method, path, &body);
         assert!(names_cause(&alone), "{cause}: {:.200}", alone.text());
         for answer in at_once(8, || write(at, method, path, &body)) {
-            assert!(answer.status == 429 || names_cause(&answer), "{:.200}", answer.text());
+            assert!(
+                answer.status == 429 || names_cause(&answer),
+                "{:.200}",
+                answer.text()
+            );
         }
     }
     let headers = json!({ "Set": { "a": "a".repeat(400_000) } });
@@ -231,9 +294,15 @@ fn field(number: u8, value: &[u8]) -> Vec<u8> {
 
 /// The first request of a client with this id.
 pub(super) fn xds_request(id: &str, type_url: &str, names: impl Iterator<Item = String>) -> Bytes {
-    let mut message = [field(2, &field(1, id.as_bytes())), field(4, type_url.as_bytes())].concat();
+    let mut message = [
+        field(2, &field(1, id.as_bytes())),
+        field(4, type_url.as_bytes()),
+    ]
+    .concat();
     message.extend(names.flat_map(|name| field(3, name.as_bytes())));
-    let length = u32::try_from(message.len()).expect("a length").to_be_bytes();
+    let length = u32::try_from(message.len())
+        .expect("a length")
+        .to_be_bytes();
     [&[0], &length[..], &message].concat().into()
 }
 
@@ -252,20 +321,36 @@ impl XdsStreams {
         settings.initial_connection_window_size(1 << 30);
         let (sender, connection) = settings.handshake(socket).await?;
         tokio::spawn(connection);
-        Ok(XdsStreams { sender, open: Vec::new() })
+        Ok(XdsStreams {
+            sender,
+            open: Vec::new(),
+        })
     }
 
     /// Waits for the start of the first response, or returns why the stream has ended.
     pub(super) async fn open(&mut self, request: &Bytes) -> anyhow::Result<()> {
-        let (response, mut requests) =
-            self.sender.send_request(hyper::Request::post(XDS_URL).body(())?, false)?;
+        let (response, mut requests) = self
+            .sender
+            .send_request(hyper::Request::post(XDS_URL).body(())?, false)?;
         requests.send_data(request.clone(), false)?;
         let (head, mut responses) = response.await?.into_parts();
-        if responses.data().await.transpose().ok().flatten().is_some_and(|data| !data.is_empty()) {
+        if responses
+            .data()
+            .await
+            .transpose()
+            .ok()
+            .flatten()
+            .is_some_and(|data| !data.is_empty())
+        {
             self.open.push((requests, responses));
             return Ok(());
         }
-        let end = responses.trailers().await.ok().flatten().unwrap_or(head.headers);
+        let end = responses
+            .trailers()
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or(head.headers);
         anyhow::bail!("{:?}", end.get("grpc-message"))
     }
 
@@ -285,9 +370,13 @@ fn register_gateway(agent: &Agent, name: &str, hosts: usize) {
     let services = json!([{ "Name": "web", "Hosts": Vec::from_iter(names(hosts)) }]);
     let listeners = json!([{ "Port": 1, "Protocol": "http", "Services": services }]);
     let entry = json!({ "Kind": "ingress-gateway", "Name": name, "Listeners": listeners });
-    write(agent.http, "PUT", "/v1/config", &entry).good().expect("an entry");
+    write(agent.http, "PUT", "/v1/config", &entry)
+        .good()
+        .expect("an entry");
     let service = json!({ "Kind": "ingress-gateway", "Name": name }).to_string();
-    agent.put("/v1/agent/service/register", &service).expect("a gateway");
+    agent
+        .put("/v1/agent/service/register", &service)
+        .expect("a gateway");
 }
 
 #[tokio::test]
@@ -297,10 +386,19 @@ async fn many_streams_with_many_names_leave_room_for_a_proxy() {
     let (server, mut agent) = start(folder.path());
     register_gateway(&agent, "edge", 1);
     let mut streams = XdsStreams::connect(&server).await.unwrap();
-    let refusal = streams.open(&xds_request("a", LISTENERS, names(8192))).await.unwrap_err();
-    assert!(refusal.to_string().contains("more than 2048 services"), "{refusal}");
+    let refusal = streams
+        .open(&xds_request("a", LISTENERS, names(8192)))
+        .await
+        .unwrap_err();
+    assert!(
+        refusal.to_string().contains("more than 2048 services"),
+        "{refusal}"
+    );
     assert!(streams.fill(&xds_request("a", LISTENERS, names(100))).await >= 45);
-    streams.open(&xds_request("edge", LISTENERS, names(0))).await.unwrap();
+    streams
+        .open(&xds_request("edge", LISTENERS, names(0)))
+        .await
+        .unwrap();
     assert_alive(&mut agent);
 }
 
@@ -311,12 +409,22 @@ async fn many_streams_for_a_large_gateway_are_refused() {
     let (server, mut agent) = start(folder.path());
     let router =
         json!({ "Kind": "service-router", "Name": "web", "Routes": vec![json!({}); 1000] });
-    write(agent.http, "PUT", "/v1/config", &router).good().unwrap();
+    write(agent.http, "PUT", "/v1/config", &router)
+        .good()
+        .unwrap();
     register_gateway(&agent, "vast", 20_000);
     register_gateway(&agent, "large", 10);
     let mut streams = XdsStreams::connect(&server).await.unwrap();
-    streams.open(&xds_request("vast", LISTENERS, names(0))).await.unwrap();
-    assert!(streams.fill(&xds_request("large", LISTENERS, names(0))).await >= 2);
+    streams
+        .open(&xds_request("vast", LISTENERS, names(0)))
+        .await
+        .unwrap();
+    assert!(
+        streams
+            .fill(&xds_request("large", LISTENERS, names(0)))
+            .await
+            >= 2
+    );
     assert_alive(&mut agent);
 }
 
@@ -331,12 +439,17 @@ async fn unfinished_first_requests_have_a_limit_of_their_own() {
     for _ in 0..150 {
         let head = hyper::Request::post(XDS_URL).body(()).unwrap();
         let (response, mut request) = unfinished.sender.send_request(head, false).unwrap();
-        request.send_data(long.slice(..long.len() - 1), false).unwrap();
+        request
+            .send_data(long.slice(..long.len() - 1), false)
+            .unwrap();
         requests.push(request);
         responses.spawn(response);
     }
     let refusal = responses.join_next().await.unwrap().unwrap().unwrap();
-    assert!(format!("{:?}", refusal.headers()).contains("more than 128 MiB"), "{refusal:?}");
+    assert!(
+        format!("{:?}", refusal.headers()).contains("more than 128 MiB"),
+        "{refusal:?}"
+    );
 }
 
 #[tokio::test]
@@ -347,11 +460,17 @@ async fn connections_count_too() {
     let (server, mut agent) = start(folder.path());
     let (small, mut connections) = (xds_request("a", LISTENERS, names(0)), Vec::new());
     for _ in 0..4096 {
-        let Ok(mut streams) = XdsStreams::connect(&server).await else { continue };
+        let Ok(mut streams) = XdsStreams::connect(&server).await else {
+            continue;
+        };
         if streams.open(&small).await.is_ok() {
             connections.push(streams);
         }
     }
-    assert!((3000..4096).contains(&connections.len()), "{}", connections.len());
+    assert!(
+        (3000..4096).contains(&connections.len()),
+        "{}",
+        connections.len()
+    );
     assert_alive(&mut agent);
 }

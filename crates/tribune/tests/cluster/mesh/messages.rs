@@ -12,16 +12,38 @@ fn a_refusal_names_its_limit_and_has_the_promised_status() {
     let targets = json!({ "Service": "a", "Failover": { "Targets": vec![json!({}); 65] } });
     let nested = (0..102).fold(json!([]), |inner, _| json!([inner]));
     for (method, path, body, status, limit) in [
-        ("PUT", "config", entry(json!({ "a": "a".repeat(500_000) })), 400, "491520 bytes"),
+        (
+            "PUT",
+            "config",
+            entry(json!({ "a": "a".repeat(500_000) })),
+            400,
+            "491520 bytes",
+        ),
         ("PUT", "config", router(5000), 400, "4096 steps"),
         ("PUT", "config", router(50_000), 400, "50000 values"),
         ("PUT", "config", nested, 400, "depth of 100"),
         ("POST", "query", query(targets), 400, "64 Targets"),
-        ("POST", "query", query(json!({ "Near": "a".repeat(70_000) })), 413, "65536 bytes"),
+        (
+            "POST",
+            "query",
+            query(json!({ "Near": "a".repeat(70_000) })),
+            413,
+            "65536 bytes",
+        ),
     ] {
-        let answer =
-            send(agent.http, "", method, &format!("/v1/{path}"), &body.to_string()).unwrap();
-        assert!(answer.status == status && answer.text().contains(limit), "{}", answer.text());
+        let answer = send(
+            agent.http,
+            "",
+            method,
+            &format!("/v1/{path}"),
+            &body.to_string(),
+        )
+        .unwrap();
+        assert!(
+            answer.status == status && answer.text().contains(limit),
+            "{}",
+            answer.text()
+        );
     }
 }
 
@@ -32,14 +54,34 @@ fn whoever_sets_a_value_without_effect_is_warned() {
     let ca = json!({ "Provider": "consul", "Config": { "LeafCertTLL": "2h" } });
     write_entry(agent.http, "service-defaults", "a", r#"Protocol = "http""#);
     for (path, body, part) in [
-        ("config", json!({ "Kind": "service-router", "Name": "a", "Routes": routes }), "use 10"),
-        ("connect/ca/configuration", ca.clone(), "no effect: LeafCertTLL"),
-        ("session/create", json!({ "LockDelay": "61s", "NodeChecks": [] }), "use 1m0s"),
+        (
+            "config",
+            json!({ "Kind": "service-router", "Name": "a", "Routes": routes }),
+            "use 10",
+        ),
+        (
+            "connect/ca/configuration",
+            ca.clone(),
+            "no effect: LeafCertTLL",
+        ),
+        (
+            "session/create",
+            json!({ "LockDelay": "61s", "NodeChecks": [] }),
+            "use 1m0s",
+        ),
     ] {
-        let answer =
-            send(agent.http, "", "PUT", &format!("/v1/{path}"), &body.to_string()).unwrap();
+        let answer = send(
+            agent.http,
+            "",
+            "PUT",
+            &format!("/v1/{path}"),
+            &body.to_string(),
+        )
+        .unwrap();
         assert!(
-            answer.header("X-Tribune-Warning").is_some_and(|why| why.contains(part)),
+            answer
+                .header("X-Tribune-Warning")
+                .is_some_and(|why| why.contains(part)),
             "{answer:?}"
         );
     }
@@ -54,13 +96,24 @@ fn whoever_sets_a_value_without_effect_is_warned() {
         "-config-file",
     ]);
     let errors = String::from_utf8(set.arg(file.path()).output().unwrap().stderr).unwrap();
-    assert!(errors.starts_with("Warning: ") && errors.contains("LeafCertTLL"), "{errors}");
+    assert!(
+        errors.starts_with("Warning: ") && errors.contains("LeafCertTLL"),
+        "{errors}"
+    );
 }
 
 #[test]
 fn a_gateway_cannot_have_the_name_of_a_server() {
-    let agent = AgentCommand::dev(program_path()).config(r#"domain = "corp""#).start().unwrap();
-    write_entry(agent.http, "service-defaults", "web", r#"Protocol = "http""#);
+    let agent = AgentCommand::dev(program_path())
+        .config(r#"domain = "corp""#)
+        .start()
+        .unwrap();
+    write_entry(
+        agent.http,
+        "service-defaults",
+        "web",
+        r#"Protocol = "http""#,
+    );
     let write = |host: &str| {
         let services = json!([{ "Name": "web", "Hosts": [host] }]);
         let listeners = json!([{ "Port": 1, "Protocol": "http", "Services": services }]);
@@ -80,12 +133,22 @@ fn suggest_says_that_callers_were_not_counted() {
     let calls = json!({ "requests": 1, "errors": 0, "denied": 0, "was_allowed": true });
     let sources = Vec::from_iter((0..2001).map(|number| json!([format!("s{number}"), calls])));
     agent
-        .put("/v1/agent/connect/report", &json!({ "Calls": ["db", sources] }).to_string())
+        .put(
+            "/v1/agent/connect/report",
+            &json!({ "Calls": ["db", sources] }).to_string(),
+        )
         .unwrap();
     let mut suggest = command(program_path());
-    suggest.args(["intention", "suggest", &format!("-http-addr={}", agent.http)]);
+    suggest.args([
+        "intention",
+        "suggest",
+        &format!("-http-addr={}", agent.http),
+    ]);
     let errors = String::from_utf8(suggest.output().unwrap().stderr).unwrap();
-    assert!(errors.starts_with("Warning: ") && errors.ends_with("the rest: db\n"), "{errors}");
+    assert!(
+        errors.starts_with("Warning: ") && errors.ends_with("the rest: db\n"),
+        "{errors}"
+    );
 }
 
 #[test]
@@ -100,7 +163,12 @@ fn why_connection_finds_a_dead_application_without_a_check_and_causes_no_warning
     await_output(agent.http, "why connection", "web db", "web can call db");
     drop(application);
     // The sidecar keeps the result of its probe for some seconds.
-    await_output(agent.http, "why connection", "web db", "Broken: application");
+    await_output(
+        agent.http,
+        "why connection",
+        "web db",
+        "Broken: application",
+    );
     for proxy in &mut proxies {
         proxy.interrupt().unwrap();
         assert!(!proxy.log().contains("WARN"), "{}", proxy.log());
@@ -115,5 +183,10 @@ fn why_connection_blames_the_entry_that_redirects_to_nothing() {
     let typo =
         json!({ "Kind": "service-resolver", "Name": "db", "Redirect": { "Service": "dbb" } });
     agent.put("/v1/config", &typo.to_string()).unwrap();
-    await_output(agent.http, "why connection", "web db", "service-resolver of db sends its calls");
+    await_output(
+        agent.http,
+        "why connection",
+        "web db",
+        "service-resolver of db sends its calls",
+    );
 }

@@ -33,7 +33,9 @@ pub fn application(name: &'static str) -> u16 {
         while lines.read_line(&mut head).is_ok_and(|bytes| bytes > 0) {
             if head.ends_with("\r\n\r\n") {
                 let fails = head.contains(" /flaky")
-                    && count.fetch_add(1, std::sync::atomic::Ordering::Relaxed).is_multiple_of(2);
+                    && count
+                        .fetch_add(1, std::sync::atomic::Ordering::Relaxed)
+                        .is_multiple_of(2);
                 let (status, length) = (
                     if fails { 500 } else { 200 },
                     head.len() + usize::from(head.contains(" /hold")),
@@ -60,7 +62,13 @@ pub fn register(agent: SocketAddr, id: &'static str, proxy: Value) {
         "ID": id, "Name": id.split('-').next(), "Port": application(id), "Meta": { "id": id },
         "Connect": { "SidecarService": { "Port": free_port(), "Proxy": proxy } },
     });
-    eventually(agent, "root", "PUT", "/v1/agent/service/register", &service.to_string());
+    eventually(
+        agent,
+        "root",
+        "PUT",
+        "/v1/agent/service/register",
+        &service.to_string(),
+    );
 }
 
 /// Registers web with one upstream, and returns the address of that.
@@ -91,8 +99,11 @@ pub fn cli(agent: SocketAddr, name: &str, words: &str) -> Result<String, String>
 
 pub fn write_entry(agent: SocketAddr, kind: &str, name: &str, hcl: &str) {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, format!("\u{feff}Kind = {kind:?}\r\nName = {name:?}\r\n{hcl}"))
-        .expect("a file");
+    std::fs::write(
+        &file,
+        format!("\u{feff}Kind = {kind:?}\r\nName = {name:?}\r\n{hcl}"),
+    )
+    .expect("a file");
     cli(agent, "config write", &file.path().to_string_lossy()).expect("an entry");
 }
 

@@ -7,7 +7,9 @@ use super::*;
 
 /// Starts a server with access control, at which web and db are registered and web may call db.
 fn start(folder: &Path, config: &str) -> (AgentCommand, Agent, SocketAddr) {
-    let command = AgentCommand::server(program_path(), folder).config(CLOSED).config(config);
+    let command = AgentCommand::server(program_path(), folder)
+        .config(CLOSED)
+        .config(config);
     let agent = command.start().expect("an agent");
     register(agent.http, "db", json!({}));
     let upstream = register_web(agent.http, "db");
@@ -25,12 +27,19 @@ impl Token {
         let identity = json!({ "ServiceIdentities": [{ "ServiceName": service }] }).to_string();
         let token = eventually(agent, "root", "PUT", "/v1/acl/token", &identity);
         let text = |key| token[key].as_str().expect("a token").to_owned();
-        Token { accessor: text("AccessorID"), secret: text("SecretID") }
+        Token {
+            accessor: text("AccessorID"),
+            secret: text("SecretID"),
+        }
     }
 
     fn delete(&self, agent: SocketAddr) {
-        cli(agent, "acl token delete", &format!("-accessor-id={}", self.accessor))
-            .expect("a deletion");
+        cli(
+            agent,
+            "acl token delete",
+            &format!("-accessor-id={}", self.accessor),
+        )
+        .expect("a deletion");
     }
 }
 
@@ -56,7 +65,9 @@ fn a_proxy_without_a_token_gets_only_new_intentions_even_after_a_restart_of_the_
 
     tokens.iter().for_each(|token| token.delete(at));
     for proxy in &mut proxies {
-        proxy.wait_for_log("restart the proxy with a valid token").unwrap();
+        proxy
+            .wait_for_log("restart the proxy with a valid token")
+            .unwrap();
     }
     let of_db = || {
         let db = &eventually(at, "root", "GET", "/v1/connect/traffic", "")["Services"]["db"];
@@ -64,11 +75,24 @@ fn a_proxy_without_a_token_gets_only_new_intentions_even_after_a_restart_of_the_
     };
     wait_until_equal("the reports of db", &json!([false, "none"]), of_db).unwrap();
     await_output(at, "why connection", "web db", "needs a new token");
-    assert!(!proxy(at, &tokens[1].secret, "-sidecar-for=db").wait().unwrap().success());
-    write_entry(at, "service-resolver", "db", r#"redirect { service = "elsewhere" }"#);
+    assert!(
+        !proxy(at, &tokens[1].secret, "-sidecar-for=db")
+            .wait()
+            .unwrap()
+            .success()
+    );
+    write_entry(
+        at,
+        "service-resolver",
+        "db",
+        r#"redirect { service = "elsewhere" }"#,
+    );
 
     let saved = || std::fs::read_to_string(folder.path().join("proxies.json"));
-    wait_until_equal("the saved tokens", &3, || Ok(saved()?.matches("digest").count())).unwrap();
+    wait_until_equal("the saved tokens", &3, || {
+        Ok(saved()?.matches("digest").count())
+    })
+    .unwrap();
     agent.process.kill();
     let _agent = command.start().unwrap();
     for proxy in &mut proxies {
@@ -76,11 +100,18 @@ fn a_proxy_without_a_token_gets_only_new_intentions_even_after_a_restart_of_the_
     }
     let stream = "/v1/agent/connect/updates?id=web-sidecar-proxy&format=3&running=true";
     let mut connection = TcpStream::connect(at).unwrap();
-    write!(connection, "GET {stream} HTTP/1.0\r\nX-Consul-Token: {}\r\n\r\n", tokens[0].secret)
-        .unwrap();
+    write!(
+        connection,
+        "GET {stream} HTTP/1.0\r\nX-Consul-Token: {}\r\n\r\n",
+        tokens[0].secret
+    )
+    .unwrap();
     let mut lines = BufReader::new(connection).lines().map(Result::unwrap);
     let plan = lines.find(|line| line.contains(r#"{"Plan""#)).unwrap();
-    assert!(plan.contains("is_partial") && !plan.contains("elsewhere"), "{plan}");
+    assert!(
+        plan.contains("is_partial") && !plan.contains("elsewhere"),
+        "{plan}"
+    );
     await_text(upstream, "", "/", "db\nGET ");
     await_deny(at, upstream);
 }
@@ -91,7 +122,12 @@ fn a_proxy_follows_the_default_token_only_to_one_that_may_run_it() {
     let (_, agent, upstream) = start(folder.path(), "");
     let at = agent.http;
     let set_default = |token: &Token| {
-        cli(at, "acl set-agent-token", &format!("default {}", token.secret)).unwrap()
+        cli(
+            at,
+            "acl set-agent-token",
+            &format!("default {}", token.secret),
+        )
+        .unwrap()
     };
     let [first, second, foreign] = ["db", "db", "other"].map(|service| Token::of(at, service));
     set_default(&first);
@@ -101,7 +137,8 @@ fn a_proxy_follows_the_default_token_only_to_one_that_may_run_it() {
     set_default(&second);
     db.wait_for_log("connected to its agent again").unwrap();
     set_default(&foreign);
-    db.wait_for_log("restart the proxy with a valid token").unwrap();
+    db.wait_for_log("restart the proxy with a valid token")
+        .unwrap();
     await_deny(at, upstream);
 }
 
@@ -109,14 +146,19 @@ fn a_proxy_follows_the_default_token_only_to_one_that_may_run_it() {
 fn a_deregistered_sidecar_closes_its_port_and_keeps_it_from_others() {
     let port = free_port();
     let config = format!("ports {{ sidecar_min_port = {port} sidecar_max_port = {port} }}");
-    let agent = AgentCommand::dev(program_path()).config(&config).start().unwrap();
+    let agent = AgentCommand::dev(program_path())
+        .config(&config)
+        .start()
+        .unwrap();
     let register = |name: &str| {
         let service = json!({ "Name": name, "Port": 1, "Connect": { "SidecarService": {} } });
         agent.put("/v1/agent/service/register", &service.to_string())
     };
     let await_port = |is_open| {
-        wait_until_equal("the port", &is_open, || Ok(TcpStream::connect(local(port)).is_ok()))
-            .unwrap();
+        wait_until_equal("the port", &is_open, || {
+            Ok(TcpStream::connect(local(port)).is_ok())
+        })
+        .unwrap();
     };
     register("db").unwrap();
     let _db = proxy(agent.http, "", "-sidecar-for=db");
@@ -160,8 +202,19 @@ fn an_id_that_goes_to_another_service_gets_the_token_of_that() {
         let service =
             json!({ "ID": "db", "Name": name, "Port": application("new"), "Connect": sidecar });
         let secret = Token::of(at, name).secret;
-        eventually(at, &secret, "PUT", "/v1/agent/service/register", &service.to_string());
-        await_text(at, "root", &format!("/v1/health/connect/{name}?passing"), "db-sidecar");
+        eventually(
+            at,
+            &secret,
+            "PUT",
+            "/v1/agent/service/register",
+            &service.to_string(),
+        );
+        await_text(
+            at,
+            "root",
+            &format!("/v1/health/connect/{name}?passing"),
+            "db-sidecar",
+        );
     };
     await_text(upstream, "", "/", "db\nGET ");
     // This keeps the first sidecar running.

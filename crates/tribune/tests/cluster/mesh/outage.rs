@@ -37,8 +37,10 @@ fn traffic_outlasts_a_rotation_the_agent_and_the_servers_but_not_a_deny() {
     let folder = temp_dir();
     let path = folder.path();
     make_ca(path);
-    let common =
-        format!("{}{STRICT}\n{CLOSED}\nacl {{ tokens {{ agent = \"root\" }} }}", trust(path));
+    let common = format!(
+        "{}{STRICT}\n{CLOSED}\nacl {{ tokens {{ agent = \"root\" }} }}",
+        trust(path)
+    );
     let of_server = AgentCommand::server(program_path(), &path.join("server"))
         .config(&common)
         .config(&show(path, "server-consul-0"))
@@ -54,9 +56,16 @@ fn traffic_outlasts_a_rotation_the_agent_and_the_servers_but_not_a_deny() {
     let start = || [&of_server, &of_client].map(|it| it.start().unwrap());
     let (agents, at) = (start(), of_client.http());
     register(at, "db", json!({}));
-    let (upstream, [of_web, of_db]) =
-        (register_web(at, "db"), ["web", "db"].map(|it| token_of(at, it)));
-    assert!(!proxy(at, &of_web, "-sidecar-for=db").wait().unwrap().success());
+    let (upstream, [of_web, of_db]) = (
+        register_web(at, "db"),
+        ["web", "db"].map(|it| token_of(at, it)),
+    );
+    assert!(
+        !proxy(at, &of_web, "-sidecar-for=db")
+            .wait()
+            .unwrap()
+            .success()
+    );
     let _web = proxy(at, &of_web, "-sidecar-for=web");
     await_output(at, "why connection", "web db", "Broken: sidecars");
     let mut db = proxy(at, &of_db, "-sidecar-for=db");
@@ -131,7 +140,9 @@ fn writes_through_all_servers_at_once_lose_no_intention() {
     let servers = Vec::from_iter(commands.iter().map(|it| it.spawn().unwrap()));
     let allow = r#"{"Action":"allow"}"#;
     let path = |number| format!("/v1/connect/intentions/exact?source=s{number}&destination=db");
-    servers.iter().for_each(|it| drop(eventually(it.http, "", "PUT", &path(0), allow)));
+    servers
+        .iter()
+        .for_each(|it| drop(eventually(it.http, "", "PUT", &path(0), allow)));
     std::thread::scope(|scope| {
         for (number, server) in (0..24).zip(servers.iter().map(|it| it.http).cycle()) {
             scope.spawn(move || eventually(server, "", "PUT", &path(number), allow));
@@ -150,10 +161,20 @@ fn writes_through_all_servers_at_once_lose_no_intention() {
 fn a_server_signs_no_faster_than_its_limit() {
     let agent = AgentCommand::dev(program_path()).start().unwrap();
     let config = r#"{"Provider":"consul","Config":{"CSRMaxPerSecond":5}}"#;
-    eventually(agent.http, "", "PUT", "/v1/connect/ca/configuration", config);
+    eventually(
+        agent.http,
+        "",
+        "PUT",
+        "/v1/connect/ca/configuration",
+        config,
+    );
     let began = std::time::Instant::now();
     (0..12).for_each(|number| {
-        drop(agent.get(&format!("/v1/agent/connect/ca/leaf/s{number}")).unwrap())
+        drop(
+            agent
+                .get(&format!("/v1/agent/connect/ca/leaf/s{number}"))
+                .unwrap(),
+        )
     });
     assert!(began.elapsed().as_secs() >= 1);
 }
@@ -176,8 +197,10 @@ fn a_sidecar_that_was_deregistered_still_obeys_a_new_deny() {
 
 #[test]
 fn an_archive_for_consul_brings_the_mesh_back_and_does_not_reveal_the_key() {
-    let (folder, [old, new]) =
-        (temp_dir(), [(); 2].map(|()| AgentCommand::dev(program_path()).start().unwrap()));
+    let (folder, [old, new]) = (
+        temp_dir(),
+        [(); 2].map(|()| AgentCommand::dev(program_path()).start().unwrap()),
+    );
     let saved = folder.path().join("saved").display().to_string();
     write_entry(
         old.http,
@@ -185,12 +208,26 @@ fn an_archive_for_consul_brings_the_mesh_back_and_does_not_reveal_the_key() {
         "db",
         r#"Sources = [{ Name = "web", Action = "deny" }]"#,
     );
-    cli(old.http, "snapshot save", &format!("-format=consul {saved}")).unwrap();
+    cli(
+        old.http,
+        "snapshot save",
+        &format!("-format=consul {saved}"),
+    )
+    .unwrap();
     cli(new.http, "snapshot restore", &saved).unwrap();
     let [before, after] =
         [&old, &new].map(|it| eventually(it.http, "", "GET", "/v1/connect/ca/roots", ""));
     assert_eq!(before["ActiveRootID"], after["ActiveRootID"]);
-    await_text(new.http, "", "/v1/connect/intentions/check?source=web&destination=db", "false");
-    assert!(!cli(new.http, "connect ca get-config", "").unwrap().contains("PrivateKey"));
+    await_text(
+        new.http,
+        "",
+        "/v1/connect/intentions/check?source=web&destination=db",
+        "false",
+    );
+    assert!(
+        !cli(new.http, "connect ca get-config", "")
+            .unwrap()
+            .contains("PrivateKey")
+    );
     cli(new.http, "operator certificates", "-rotate").unwrap();
 }

@@ -24,7 +24,9 @@ fn get(to: SocketAddr, path: &str) -> Answer {
 fn requests_follow_routers_splitters_and_resolvers() {
     let (agent, _) = start();
     let (at, upstream) = (agent.http, register_web(agent.http, "db"));
-    ["db-1", "db-2", "admin"].into_iter().for_each(|id| register(at, id, json!({})));
+    ["db-1", "db-2", "admin"]
+        .into_iter()
+        .for_each(|id| register(at, id, json!({})));
     write_entry(
         at,
         "service-resolver",
@@ -54,9 +56,15 @@ fn requests_follow_routers_splitters_and_resolvers() {
     await_text(upstream, "", "/", "db-2\nGET ");
     for answer in ["/", "/flaky", "/", "/flaky"].map(|path| get(upstream, path)) {
         assert!(answer.good().unwrap().starts_with("db-2\n") && answer.header("v") == Some("2"));
-        assert!(answer.text().contains("/ns/default/dc/dc1/svc/web\r\n"), "{}", answer.text());
+        assert!(
+            answer.text().contains("/ns/default/dc/dc1/svc/web\r\n"),
+            "{}",
+            answer.text()
+        );
     }
-    agent.put("/v1/agent/service/maintenance/db-2?enable=true", "").unwrap();
+    agent
+        .put("/v1/agent/service/maintenance/db-2?enable=true", "")
+        .unwrap();
     await_text(upstream, "", "/", "admin\nGET ");
     await_output(at, "why connection", "web db", "by failover");
     await_output(at, "why connection", "web admin", "by way of db");
@@ -66,8 +74,16 @@ fn requests_follow_routers_splitters_and_resolvers() {
 #[test]
 fn permissions_see_normalized_paths_and_end_open_requests() {
     let (agent, _) = start();
-    let (at, upstream, metrics) = (agent.http, register_web(agent.http, "db"), local(free_port()));
-    register(at, "db", json!({ "Config": { "envoy_prometheus_bind_addr": metrics } }));
+    let (at, upstream, metrics) = (
+        agent.http,
+        register_web(agent.http, "db"),
+        local(free_port()),
+    );
+    register(
+        at,
+        "db",
+        json!({ "Config": { "envoy_prometheus_bind_addr": metrics } }),
+    );
     let deny = |path: &str| {
         let rule = format!(r#"action = "deny" http {{ path_prefix = {path:?} }}"#);
         write_entry(
@@ -86,8 +102,15 @@ fn permissions_see_normalized_paths_and_end_open_requests() {
     let head = "GET / HTTP/1.0\r\nX_Forwarded_Client.Cert: admin\r\n\r\n";
     claim.write_all(head.as_bytes()).unwrap();
     let seen = std::io::read_to_string(claim).unwrap();
-    assert!(seen.contains("/svc/web") && !seen.contains("admin"), "{seen}");
-    assert!(get(upstream, "/a//b/../c").text().starts_with("db\nGET /a//c "));
+    assert!(
+        seen.contains("/svc/web") && !seen.contains("admin"),
+        "{seen}"
+    );
+    assert!(
+        get(upstream, "/a//b/../c")
+            .text()
+            .starts_with("db\nGET /a//c ")
+    );
     await_text(
         metrics,
         "",
@@ -96,8 +119,10 @@ fn permissions_see_normalized_paths_and_end_open_requests() {
     );
 
     let mut held = std::net::TcpStream::connect(upstream).unwrap();
-    held.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
-    held.write_all(b"GET /hold HTTP/1.1\r\nhost: db\r\n\r\n").unwrap();
+    held.set_read_timeout(Some(std::time::Duration::from_secs(60)))
+        .unwrap();
+    held.write_all(b"GET /hold HTTP/1.1\r\nhost: db\r\n\r\n")
+        .unwrap();
     held.read_exact(&mut [0; 12]).unwrap();
     deny("/hold");
     held.read_to_end(&mut Vec::new()).unwrap();
@@ -110,16 +135,35 @@ fn an_exposed_path_and_a_check_need_no_certificate() {
         "connect {{ run_sidecars = true }} ports {{ expose_min_port = {0} expose_max_port = {0} }}",
         ports[1]
     );
-    let (agent, port) =
-        (AgentCommand::dev(program_path()).config(&config).start().unwrap(), application("db"));
+    let (agent, port) = (
+        AgentCommand::dev(program_path())
+            .config(&config)
+            .start()
+            .unwrap(),
+        application("db"),
+    );
     let paths = json!([{ "Path": "/open", "ListenerPort": ports[0], "LocalPathPort": port }]);
-    register(agent.http, "db", json!({ "Expose": { "Checks": true, "Paths": paths } }));
+    register(
+        agent.http,
+        "db",
+        json!({ "Expose": { "Checks": true, "Paths": paths } }),
+    );
     let url = format!("http://127.0.0.1:{port}/health");
     let check = json!({ "Name": "c", "ServiceID": "db", "HTTP": url, "Interval": "1s" });
-    agent.put("/v1/agent/check/register", &check.to_string()).unwrap();
-    await_text(agent.http, "", "/v1/health/state/passing", &format!(":{}/health", ports[1]));
+    agent
+        .put("/v1/agent/check/register", &check.to_string())
+        .unwrap();
+    await_text(
+        agent.http,
+        "",
+        "/v1/health/state/passing",
+        &format!(":{}/health", ports[1]),
+    );
     await_text(local(ports[0]), "", "/open", "db\nGET ");
-    assert_eq!(ports.map(|port| get(local(port), "/open/../other").status), [404, 404]);
+    assert_eq!(
+        ports.map(|port| get(local(port), "/open/../other").status),
+        [404, 404]
+    );
 }
 
 #[test]
@@ -130,12 +174,22 @@ fn calls_avoid_a_drained_instance_although_its_sidecar_is_healthy() {
     for id in ["db-1", "db-2", "standby"] {
         register(at, id, json!({}));
     }
-    write_entry(at, "service-resolver", "db", r#"failover "*" { service = "standby" }"#);
+    write_entry(
+        at,
+        "service-resolver",
+        "db",
+        r#"failover "*" { service = "standby" }"#,
+    );
     await_text(upstream, "", "/", "db-1\nGET ");
     let self_report = eventually(at, "", "GET", "/v1/agent/self", "");
     let node = self_report["Config"]["NodeName"].as_str().unwrap();
     let drain = |id: &str, enable: bool| {
-        agent.put(&format!("/v1/node/drain/{node}?service-id={id}&enable={enable}"), "").unwrap();
+        agent
+            .put(
+                &format!("/v1/node/drain/{node}?service-id={id}&enable={enable}"),
+                "",
+            )
+            .unwrap();
     };
     drain("db-1", true);
     drain("db-2", true);
@@ -155,16 +209,40 @@ fn calls_fail_over_when_the_service_behind_a_healthy_gateway_fails() {
     let upstream = register_web(at, "legacy");
     register(at, "standby", json!({}));
     let legacy = json!({ "Name": "legacy", "Port": application("legacy") });
-    agent.put("/v1/agent/service/register", &legacy.to_string()).unwrap();
-    write_entry(at, "service-resolver", "legacy", r#"failover "*" { service = "standby" }"#);
-    write_entry(at, "terminating-gateway", "exit", r#"services { name = "legacy" }"#);
-    let flags = format!("-gateway=terminating -service=exit -register -listen=:{}", free_port());
+    agent
+        .put("/v1/agent/service/register", &legacy.to_string())
+        .unwrap();
+    write_entry(
+        at,
+        "service-resolver",
+        "legacy",
+        r#"failover "*" { service = "standby" }"#,
+    );
+    write_entry(
+        at,
+        "terminating-gateway",
+        "exit",
+        r#"services { name = "legacy" }"#,
+    );
+    let flags = format!(
+        "-gateway=terminating -service=exit -register -listen=:{}",
+        free_port()
+    );
     let _gateway = proxy(at, "", &flags);
     await_text(upstream, "", "/", "legacy\nGET ");
-    agent.put("/v1/agent/service/maintenance/legacy?enable=true", "").unwrap();
-    await_output(at, "why connection", "web legacy", "standby in dc1 by failover");
+    agent
+        .put("/v1/agent/service/maintenance/legacy?enable=true", "")
+        .unwrap();
+    await_output(
+        at,
+        "why connection",
+        "web legacy",
+        "standby in dc1 by failover",
+    );
     await_text(upstream, "", "/", "standby\nGET ");
-    agent.put("/v1/agent/service/maintenance/legacy?enable=false", "").unwrap();
+    agent
+        .put("/v1/agent/service/maintenance/legacy?enable=false", "")
+        .unwrap();
     await_text(upstream, "", "/", "legacy\nGET ");
 }
 
@@ -182,9 +260,16 @@ fn calls_fail_over_when_the_last_instance_behind_a_running_sidecar_is_deregister
         json!({ "Name": "db", "Port": port }),
         json!({ "Name": "db-proxy", "Kind": "connect-proxy", "Port": free_port(), "Proxy": proxy }),
     ] {
-        agent.put("/v1/agent/service/register", &service.to_string()).unwrap();
+        agent
+            .put("/v1/agent/service/register", &service.to_string())
+            .unwrap();
     }
-    write_entry(at, "service-resolver", "db", r#"failover "*" { service = "standby" }"#);
+    write_entry(
+        at,
+        "service-resolver",
+        "db",
+        r#"failover "*" { service = "standby" }"#,
+    );
     await_text(upstream, "", "/", "db\nGET ");
     agent.put("/v1/agent/service/deregister/db", "").unwrap();
     await_text(upstream, "", "/", "standby\nGET ");
@@ -197,9 +282,19 @@ fn the_upstream_of_a_prepared_query_fails_over_in_the_order_of_a_resolver() {
     let (agent, _) = start();
     let at = agent.http;
     let legacy = json!({ "Name": "legacy", "Port": application("legacy") });
-    agent.put("/v1/agent/service/register", &legacy.to_string()).unwrap();
-    write_entry(at, "terminating-gateway", "exit", r#"services { name = "legacy" }"#);
-    let flags = format!("-gateway=terminating -service=exit -register -listen=:{}", free_port());
+    agent
+        .put("/v1/agent/service/register", &legacy.to_string())
+        .unwrap();
+    write_entry(
+        at,
+        "terminating-gateway",
+        "exit",
+        r#"services { name = "legacy" }"#,
+    );
+    let flags = format!(
+        "-gateway=terminating -service=exit -register -listen=:{}",
+        free_port()
+    );
     let _gateway = proxy(at, "", &flags);
     register(at, "second", json!({}));
     register(at, "third", json!({}));
@@ -216,11 +311,20 @@ fn the_upstream_of_a_prepared_query_fails_over_in_the_order_of_a_resolver() {
 
     let self_report = eventually(at, "", "GET", "/v1/agent/self", "");
     let node = self_report["Config"]["NodeName"].as_str().unwrap();
-    agent.put(&format!("/v1/node/drain/{node}?service-id=second&enable=true"), "").unwrap();
-    agent.put("/v1/agent/service/maintenance/legacy?enable=true", "").unwrap();
+    agent
+        .put(
+            &format!("/v1/node/drain/{node}?service-id=second&enable=true"),
+            "",
+        )
+        .unwrap();
+    agent
+        .put("/v1/agent/service/maintenance/legacy?enable=true", "")
+        .unwrap();
     await_text(local(port), "", "/", "third\nGET ");
     // A drained instance comes before a gateway whose service fails.
-    agent.put("/v1/agent/service/maintenance/third?enable=true", "").unwrap();
+    agent
+        .put("/v1/agent/service/maintenance/third?enable=true", "")
+        .unwrap();
     await_text(local(port), "", "/", "second\nGET ");
     // Clients of the API still get what they would get from Consul.
     let result = eventually(at, "", "GET", "/v1/query/legacy/execute?connect=true", "");
@@ -239,19 +343,44 @@ fn a_request_enters_and_leaves_through_gateways() {
             )
             .unwrap();
     }
-    let _gateways = ["ingress -service=edge", "terminating -service=exit"]
-        .map(|it| proxy(at, "", &format!("-gateway={it} -register -listen=:{}", free_port())));
+    let _gateways = ["ingress -service=edge", "terminating -service=exit"].map(|it| {
+        proxy(
+            at,
+            "",
+            &format!("-gateway={it} -register -listen=:{}", free_port()),
+        )
+    });
     let flags = "-ingress-gateway=edge -service=legacy -protocol=http -host=*";
-    cli(at, "connect expose", &format!("{flags} -port={}", edge.port())).unwrap();
+    cli(
+        at,
+        "connect expose",
+        &format!("{flags} -port={}", edge.port()),
+    )
+    .unwrap();
     await_text(edge, "", "/", "no instance of legacy");
-    write_entry(at, "terminating-gateway", "exit", r#"services { name = "*" }"#);
+    write_entry(
+        at,
+        "terminating-gateway",
+        "exit",
+        r#"services { name = "*" }"#,
+    );
     await_text(edge, "", "/", "legacy\nGET ");
     assert!(get(edge, "/").text().contains("x-forwarded-for: 127.0.0.1"));
     await_text(at, "", "/v1/health/ingress/legacy?passing", "edge");
-    assert!(dig(command.dns(), "legacy.ingress.consul A").unwrap().concat().contains("127.0.0.1"));
+    assert!(
+        dig(command.dns(), "legacy.ingress.consul A")
+            .unwrap()
+            .concat()
+            .contains("127.0.0.1")
+    );
     await_output(at, "why connection", "edge legacy", "edge can call legacy");
     let gateway = &eventually(at, "", "GET", "/v1/catalog/service/edge", "")[0]["ServicePort"];
-    await_text(local(gateway.to_string().parse().unwrap()), "", "/ready", "LIVE");
+    await_text(
+        local(gateway.to_string().parse().unwrap()),
+        "",
+        "/ready",
+        "LIVE",
+    );
     cli(at, "intention create", "-replace -deny edge legacy").unwrap();
     await_text(edge, "", "/", "RBAC: access denied");
 }

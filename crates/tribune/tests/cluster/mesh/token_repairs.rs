@@ -10,7 +10,10 @@ fn start(folder: &Path, token_ttl: &str) -> (Agent, Agent) {
     let servers = std::slice::from_ref(&of_server);
     let of_client = AgentCommand::client(program_path(), "client", &folder.join("client"), servers)
         .config(&common);
-    (of_server.start().expect("a server"), of_client.start().expect("a client agent"))
+    (
+        of_server.start().expect("a server"),
+        of_client.start().expect("a client agent"),
+    )
 }
 
 /// Returns the secret of a new token with these policies.
@@ -57,7 +60,12 @@ fn a_proxy_starts_and_finds_hidden_instances_as_soon_as_its_token_may_read_them(
     let upstream = register_web(at, "db");
     cli(at, "intention create", "web db").unwrap();
     let _db = proxy(at, "root", "-sidecar-for=db");
-    await_text(at, "root", "/v1/health/connect/db?passing", "db-sidecar-proxy");
+    await_text(
+        at,
+        "root",
+        "/v1/health/connect/db?passing",
+        "db-sidecar-proxy",
+    );
 
     let policy = eventually(at, "root", "PUT", "/v1/acl/policy", r#"{"Name":"web"}"#);
     let path = format!("/v1/acl/policy/{}", policy["ID"].as_str().unwrap());
@@ -67,14 +75,18 @@ fn a_proxy_starts_and_finds_hidden_instances_as_soon_as_its_token_may_read_them(
     };
     let token = new_token(at, &json!([{ "Name": "web" }]));
     let mut refused = proxy(at, &token, "-sidecar-for=web");
-    refused.wait_for_log("or the token may not read it").unwrap();
+    refused
+        .wait_for_log("or the token may not read it")
+        .unwrap();
 
     let services = r#"service_prefix "" { policy = "write" }"#;
     set_rules(services);
     let mut web = proxy(at, &token, "-sidecar-for=web");
     web.wait_for_log("its sidecars, or their nodes").unwrap();
 
-    set_rules(&format!(r#"{services} node_prefix "" {{ policy = "read" }}"#));
+    set_rules(&format!(
+        r#"{services} node_prefix "" {{ policy = "read" }}"#
+    ));
     await_text(upstream, "", "/", "db\nGET ");
 }
 
@@ -97,7 +109,8 @@ fn a_proxy_without_a_token_gets_a_deny_once_its_agent_has_a_token_that_may_read_
     let own = eventually(at, &of_db, "GET", "/v1/acl/token/self", "");
     let accessor = own["AccessorID"].as_str().unwrap();
     cli(at, "acl token delete", &format!("-accessor-id={accessor}")).unwrap();
-    db.wait_for_log("restart the proxy with a valid token").unwrap();
+    db.wait_for_log("restart the proxy with a valid token")
+        .unwrap();
     db.wait_for_log("cannot get the configuration").unwrap();
     cli(at, "intention create", "-replace -deny web db").unwrap();
     cli(at, "acl set-agent-token", "agent root").unwrap();

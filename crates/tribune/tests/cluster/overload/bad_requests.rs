@@ -35,8 +35,18 @@ struct Sizes {
 
 fn sizes() -> Sizes {
     match std::env::var("TRIBUNE_ABUSE").is_ok_and(|text| text == "whole") {
-        true => Sizes { whole: true, upload_mib: 1024, idle: 10_000, stalled: 100 },
-        false => Sizes { whole: false, upload_mib: 32, idle: 500, stalled: 20 },
+        true => Sizes {
+            whole: true,
+            upload_mib: 1024,
+            idle: 10_000,
+            stalled: 100,
+        },
+        false => Sizes {
+            whole: false,
+            upload_mib: 32,
+            idle: 500,
+            stalled: 20,
+        },
     }
 }
 
@@ -45,7 +55,9 @@ fn sizes() -> Sizes {
 fn bad_input_is_refused_and_does_not_slow_down_others() {
     let sizes = sizes();
     let files = raise_open_files();
-    let idle = sizes.idle.min(usize::try_from(files - 1_000).expect("a number"));
+    let idle = sizes
+        .idle
+        .min(usize::try_from(files - 1_000).expect("a number"));
     if idle < sizes.idle {
         println!("only {idle} idle connections: {files} files may be open (ulimit -n)");
     }
@@ -70,24 +82,45 @@ fn bad_input_is_refused_and_does_not_slow_down_others() {
         for thread in slow {
             thread.join().expect("a client that stalls is told");
         }
-        let mut used = idlers.last().expect("a connection").try_clone().expect("a handle");
+        let mut used = idlers
+            .last()
+            .expect("a connection")
+            .try_clone()
+            .expect("a handle");
         assert_eq!(
-            status(&exchange(&mut used, b"GET /v1/status/leader HTTP/1.1\r\nHost: x\r\n\r\n")),
+            status(&exchange(
+                &mut used,
+                b"GET /v1/status/leader HTTP/1.1\r\nHost: x\r\n\r\n"
+            )),
             200
         );
         abused.store(false, Ordering::Relaxed);
         (during, requests) = others.join().expect("the others");
     });
-    let growth_mib =
-        agent.process.memory_kib("VmHWM").expect("a figure").saturating_sub(resident) / 1024;
+    let growth_mib = agent
+        .process
+        .memory_kib("VmHWM")
+        .expect("a figure")
+        .saturating_sub(resident)
+        / 1024;
     println!(
         "{idle} idle, {} stalled, {} MiB sent: memory + {growth_mib} MiB, \
          others' p99 {before:?} before and {during:?} during it ({requests} requests)",
         sizes.stalled, sizes.upload_mib
     );
-    assert!(growth_mib <= GROWTH_MIB_MAX, "memory grew by {growth_mib} MiB");
-    let most = if sizes.whole { (before * SLOWER_MAX).max(NOTICEABLE) } else { BUSY_MAX };
-    assert!(during <= most, "others waited {during:?}, {before:?} before");
+    assert!(
+        growth_mib <= GROWTH_MIB_MAX,
+        "memory grew by {growth_mib} MiB"
+    );
+    let most = if sizes.whole {
+        (before * SLOWER_MAX).max(NOTICEABLE)
+    } else {
+        BUSY_MAX
+    };
+    assert!(
+        during <= most,
+        "others waited {during:?}, {before:?} before"
+    );
 }
 
 #[test]
@@ -112,11 +145,35 @@ fn answered_at_once(address: SocketAddr) {
     let bomb = format!("Long: {}\r\n", "x".repeat(2 << 20));
     let many: String = (0..300).map(|n| format!("H{n}: x\r\n")).collect();
     for (name, target, headers, body, expected) in [
-        ("a key longer than a head", format!("PUT /v1/kv/{long}"), "", "", &[431, 414][..]),
-        ("a key that is not text", "PUT /v1/kv/%ff%fe".into(), "", "1", &[200]),
+        (
+            "a key longer than a head",
+            format!("PUT /v1/kv/{long}"),
+            "",
+            "",
+            &[431, 414][..],
+        ),
+        (
+            "a key that is not text",
+            "PUT /v1/kv/%ff%fe".into(),
+            "",
+            "1",
+            &[200],
+        ),
         ("the same, read", "GET /v1/kv/%ff%fe".into(), "", "", &[200]),
-        ("flags past 64 bits", format!("PUT /v1/kv/a?flags={}", "9".repeat(30)), "", "1", &[500]),
-        ("an index past 64 bits", format!("GET /v1/kv/a?index={}", "9".repeat(30)), "", "", &[400]),
+        (
+            "flags past 64 bits",
+            format!("PUT /v1/kv/a?flags={}", "9".repeat(30)),
+            "",
+            "1",
+            &[500],
+        ),
+        (
+            "an index past 64 bits",
+            format!("GET /v1/kv/a?index={}", "9".repeat(30)),
+            "",
+            "",
+            &[400],
+        ),
         (
             "a wait past any",
             format!("GET /v1/kv/a?index=1&wait={}h", "9".repeat(30)),
@@ -125,8 +182,20 @@ fn answered_at_once(address: SocketAddr) {
             &[400],
         ),
         ("deep JSON", "PUT /v1/txn".into(), "", deep.as_str(), &[400]),
-        ("a long header", "GET /v1/kv/a".into(), bomb.as_str(), "", &[431]),
-        ("many headers", "GET /v1/kv/a".into(), many.as_str(), "", &[431]),
+        (
+            "a long header",
+            "GET /v1/kv/a".into(),
+            bomb.as_str(),
+            "",
+            &[431],
+        ),
+        (
+            "many headers",
+            "GET /v1/kv/a".into(),
+            many.as_str(),
+            "",
+            &[431],
+        ),
     ] {
         let length = body.len();
         let request = format!(
@@ -160,8 +229,14 @@ fn upload_without_end(address: SocketAddr, mib: usize) {
 fn stalled(address: SocketAddr, n: usize) {
     let (begun, expected) = match n % 3 {
         0 => ("GET /v1/kv/a HTT", 408),
-        1 => ("PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\nxx", 408),
-        _ => ("GET /v1/kv/first HTTP/1.1\r\nHost: x\r\n\r\nGET /v1/kv/a HTT", 200),
+        1 => (
+            "PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\nxx",
+            408,
+        ),
+        _ => (
+            "GET /v1/kv/first HTTP/1.1\r\nHost: x\r\n\r\nGET /v1/kv/a HTT",
+            200,
+        ),
     };
     let mut connection = connect(address);
     connection.write_all(begun.as_bytes()).expect("sent");
@@ -184,13 +259,23 @@ fn p99(address: SocketAddr, go_on: &AtomicBool, least: usize) -> (Duration, usiz
         times.push(started.elapsed());
     }
     times.sort();
-    (times.get(times.len() * 99 / 100).copied().unwrap_or_default(), times.len())
+    (
+        times
+            .get(times.len() * 99 / 100)
+            .copied()
+            .unwrap_or_default(),
+        times.len(),
+    )
 }
 
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).expect("a connection");
-    stream.set_read_timeout(Some(ANSWER_TIME_MAX)).expect("a time-out");
-    stream.set_write_timeout(Some(ANSWER_TIME_MAX)).expect("a time-out");
+    stream
+        .set_read_timeout(Some(ANSWER_TIME_MAX))
+        .expect("a time-out");
+    stream
+        .set_write_timeout(Some(ANSWER_TIME_MAX))
+        .expect("a time-out");
     stream
 }
 
@@ -207,7 +292,11 @@ fn read_some(stream: &mut TcpStream) -> String {
 }
 
 fn status(answer: &str) -> u16 {
-    answer.split(' ').nth(1).and_then(|text| text.parse().ok()).unwrap_or_default()
+    answer
+        .split(' ')
+        .nth(1)
+        .and_then(|text| text.parse().ok())
+        .unwrap_or_default()
 }
 
 /// Raises the limit of open files as far as any test needs, and returns it.

@@ -57,17 +57,24 @@ fn survives(
     let address = agent.http;
     let is_over = AtomicBool::new(false);
     let times = std::thread::scope(|scope| {
-        let others: Vec<_> = (0..4).map(|_| scope.spawn(|| others(address, &is_over))).collect();
+        let others: Vec<_> = (0..4)
+            .map(|_| scope.spawn(|| others(address, &is_over)))
+            .collect();
         {
             let _end = End(&is_over);
             attack(address);
         }
-        let mut times: Vec<Duration> =
-            others.into_iter().flat_map(|other| other.join().expect("others are served")).collect();
+        let mut times: Vec<Duration> = others
+            .into_iter()
+            .flat_map(|other| other.join().expect("others are served"))
+            .collect();
         times.sort();
         times
     });
-    let p99 = times.get(times.len() * 99 / 100).copied().unwrap_or_default();
+    let p99 = times
+        .get(times.len() * 99 / 100)
+        .copied()
+        .unwrap_or_default();
     let running_mib = agent.process.memory_kib("VmHWM").expect("a figure") / 1024;
     agent.process.kill();
     let mut agent = limited.spawn().expect("the agent starts");
@@ -98,8 +105,11 @@ fn others(address: SocketAddr, is_over: &AtomicBool) -> Vec<Duration> {
     let mut times = Vec::new();
     let (_never, pause) = std::sync::mpsc::channel::<()>();
     while times.len() < 10 || !is_over.load(Ordering::Relaxed) {
-        let (method, body): (_, &[u8]) =
-            if times.len() % 10 == 0 { ("PUT", b"1") } else { ("GET", b"") };
+        let (method, body): (_, &[u8]) = if times.len() % 10 == 0 {
+            ("PUT", b"1")
+        } else {
+            ("GET", b"")
+        };
         let began = Instant::now();
         let answer = client.send(method, "/v1/kv/first", body);
         assert!(is_good(&answer), "{method}: {answer:?}");
@@ -126,9 +136,16 @@ fn fill(address: SocketAddr, count: usize, bytes: usize) {
 fn reads(tree: &str, count: usize, write: Option<usize>) -> String {
     let mut ops = Vec::new();
     if let Some(n) = write {
-        ops.push(format!(r#"{{"KV":{{"Verb":"set","Key":"other/{n}","Value":"eA=="}}}}"#));
+        ops.push(format!(
+            r#"{{"KV":{{"Verb":"set","Key":"other/{n}","Value":"eA=="}}}}"#
+        ));
     }
-    ops.extend(vec![format!(r#"{{"KV":{{"Verb":"get-tree","Key":"{tree}"}}}}"#); count]);
+    ops.extend(vec![
+        format!(
+            r#"{{"KV":{{"Verb":"get-tree","Key":"{tree}"}}}}"#
+        );
+        count
+    ]);
     format!("[{}]", ops.join(","))
 }
 
@@ -139,11 +156,15 @@ fn a_transaction_that_reads_a_large_tree_again_and_again_is_refused() {
     survives("transactions", prepare, |address| {
         let mut client = Connection::open_for_long_work(address).expect("a connection");
         for body in [reads("t/", 128, None), reads("t/", 127, Some(0))] {
-            let Answer { status, body, .. } =
-                client.send("PUT", "/v1/txn", body.as_bytes()).expect("told");
+            let Answer { status, body, .. } = client
+                .send("PUT", "/v1/txn", body.as_bytes())
+                .expect("told");
             let text = String::from_utf8_lossy(&body).into_owned();
             assert_eq!(status, 409, "{text}");
-            assert!(text.contains("the answer would be longer than 67108864 bytes"), "{text}");
+            assert!(
+                text.contains("the answer would be longer than 67108864 bytes"),
+                "{text}"
+            );
         }
         // Each of these is small enough, but all together are not. A debug build needs a second for
         // a few megabytes.
@@ -182,8 +203,9 @@ fn costly_expressions_do_not_delay_other_clients() {
             put(&mut client, "/v1/catalog/register", body.as_bytes());
         }
     };
-    let terms: Vec<String> =
-        (0..32).map(|n| format!("NodeMeta.a%20matches%20`(.*)(.*)(.*)(.*)(.*){n}$`")).collect();
+    let terms: Vec<String> = (0..32)
+        .map(|n| format!("NodeMeta.a%20matches%20`(.*)(.*)(.*)(.*)(.*){n}$`"))
+        .collect();
     let filter = format!("/v1/catalog/service/s?filter={}", terms.join("%20or%20"));
     let costly = "(%5CpL%7B20%7D)%7B20%7D";
     let event = format!("/v1/event/fire/x?node={costly}&service={costly}&tag={costly}");
@@ -229,13 +251,18 @@ fn long_unknown_names_are_not_kept_in_memory() {
 #[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn queries_that_wait_hold_no_long_heads() {
     raise_open_files();
-    let headers: String = (0..15).map(|n| format!("H{n}: {}\r\n", "x".repeat(8_000))).collect();
+    let headers: String = (0..15)
+        .map(|n| format!("H{n}: {}\r\n", "x".repeat(8_000)))
+        .collect();
     let mib = survives(
         "long-heads",
         |_| (),
         |address| {
             let mut client = Connection::open(address).expect("a connection");
-            let index = client.send("GET", "/v1/kv/none", b"").expect("an answer").index();
+            let index = client
+                .send("GET", "/v1/kv/none", b"")
+                .expect("an answer")
+                .index();
             let target = format!("/v1/kv/none?index={index}&wait=10m");
             let request = format!("GET {target} HTTP/1.1\r\nHost: x\r\n{headers}\r\n");
             let waiting: Vec<TcpStream> = (0..size(1_990, 1_000))
@@ -321,7 +348,11 @@ fn a_restart_needs_no_memory_for_updates_of_checks() {
         let mut client = Connection::open(address).expect("a connection");
         for n in 0..size(8_000, 1_500) {
             let status = if n % 2 == 0 { "critical" } else { "passing" };
-            put(&mut client, "/v1/catalog/register", check(status).as_bytes());
+            put(
+                &mut client,
+                "/v1/catalog/register",
+                check(status).as_bytes(),
+            );
         }
     });
 }

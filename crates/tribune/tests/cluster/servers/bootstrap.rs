@@ -38,7 +38,9 @@ fn a_blocking_query_on_a_follower_sees_a_write_through_another_server() {
         Ok(())
     });
     waits.expect("in time");
-    cluster.agents[written].put("/v1/kv/key", "new").expect("written");
+    cluster.agents[written]
+        .put("/v1/kv/key", "new")
+        .expect("written");
     let answer = waiting.join().expect("an end").expect("an answer");
     assert!(answer.index() > index, "{answer:?}");
     assert_eq!(answer.good().expect("200"), "new");
@@ -47,7 +49,11 @@ fn a_blocking_query_on_a_follower_sees_a_write_through_another_server() {
 #[test]
 fn every_server_shows_all_three() {
     let cluster = Cluster::start("");
-    let mut addresses: Vec<_> = cluster.commands.iter().map(|command| command.rpc()).collect();
+    let mut addresses: Vec<_> = cluster
+        .commands
+        .iter()
+        .map(|command| command.rpc())
+        .collect();
     addresses.sort();
     for agent in &cluster.agents {
         let shown = wait_until("it shows all", || {

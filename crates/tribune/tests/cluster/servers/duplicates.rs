@@ -9,7 +9,10 @@ use crate::{program, stop};
 /// The same server at other addresses.
 fn elsewhere(command: &AgentCommand) -> AgentCommand {
     let mut command = command.clone();
-    command.ports.values_mut().for_each(|port| *port = free_port());
+    command
+        .ports
+        .values_mut()
+        .for_each(|port| *port = free_port());
     command
 }
 
@@ -22,12 +25,19 @@ fn failure(mut agent: Agent) -> String {
 /// How often an agent has logged a text about a server.
 fn reports(agent: &Agent, text: &str, server: usize) -> usize {
     let (log, name) = (agent.process.log(), format!("name=node{}", server + 1));
-    log.lines().filter(|line| line.contains(text) && line.contains(&name)).count()
+    log.lines()
+        .filter(|line| line.contains(text) && line.contains(&name))
+        .count()
 }
 
 /// Waits until a server logs a text about `server`, and returns its position.
 fn await_report(cluster: &Cluster, text: &str, server: usize) -> usize {
-    let find = || cluster.agents.iter().position(|agent| reports(agent, text, server) > 0);
+    let find = || {
+        cluster
+            .agents
+            .iter()
+            .position(|agent| reports(agent, text, server) > 0)
+    };
     wait_until_equal(text, &true, || Ok(find().is_some())).expect("reported");
     find().expect("reported")
 }
@@ -51,12 +61,21 @@ fn stop_copies_of(two: impl Fn(usize) -> [usize; 2]) {
         // As a snapshot of a disk: no file changes during the copy.
         cluster.agents[copied].process.pause().expect("it runs");
         copy_tree(&cluster.data_of(copied), &copy);
-        cluster.agents[copied].process.signal(Signal::CONT).expect("it runs");
+        cluster.agents[copied]
+            .process
+            .signal(Signal::CONT)
+            .expect("it runs");
         let copy = format!("-data-dir={}", copy.display());
         let started = elsewhere(&cluster.commands[copied]).arg(copy).spawn();
         let said = failure(started.expect("the agent starts"));
-        assert!(said.contains("runs with a copy of this data directory"), "{said}");
-        cluster.agents[copied].process.wait_for_log("refused a server").expect("reported");
+        assert!(
+            said.contains("runs with a copy of this data directory"),
+            "{said}"
+        );
+        cluster.agents[copied]
+            .process
+            .wait_for_log("refused a server")
+            .expect("reported");
     }
     // The third server is gone: the first two need each other.
     cluster.agents.remove(3 - two[0] - two[1]).process.kill();
@@ -82,7 +101,10 @@ fn a_server_with_an_older_copy_of_its_data_stops() {
         std::fs::remove_dir_all(&data).expect("deleted");
         copy_tree(&copy, &data);
         let said = failure(cluster.commands[server].spawn().expect("the agent starts"));
-        assert!(said.contains("runs with an older copy of its data directory"), "{said}");
+        assert!(
+            said.contains("runs with an older copy of its data directory"),
+            "{said}"
+        );
         std::fs::remove_dir_all(&data).expect("deleted");
         let mut agent = cluster.commands[server].spawn().expect("the agent starts");
         agent.first_write().expect("a write");
@@ -94,8 +116,13 @@ fn a_server_with_an_older_copy_of_its_data_stops() {
 fn a_new_server_with_the_name_of_a_running_one_is_told_so() {
     let mut cluster = Cluster::start("");
     let data = format!("-data-dir={}", cluster.data.path().join("new").display());
-    let mut new = elsewhere(&cluster.commands[0]).arg(data).spawn().expect("the agent starts");
-    new.process.wait_for_log("the cluster refuses this server").expect("reported");
+    let mut new = elsewhere(&cluster.commands[0])
+        .arg(data)
+        .spawn()
+        .expect("the agent starts");
+    new.process
+        .wait_for_log("the cluster refuses this server")
+        .expect("reported");
     let said = new.process.log();
     assert!(said.contains("the running server \"node1\""), "{said}");
     assert!(said.contains("has the same name"), "{said}");
@@ -117,11 +144,20 @@ fn a_server_that_vanishes_without_a_word_is_reported_once_and_also_its_return() 
     let shown = wait_until("it is shown as failed", || {
         let members = program(&["members", "-status=failed", &address]).output()?;
         let members = String::from_utf8(members.stdout)?;
-        anyhow::ensure!(members.contains(&format!("node{}", silent + 1)), "{members}");
+        anyhow::ensure!(
+            members.contains(&format!("node{}", silent + 1)),
+            "{members}"
+        );
         Ok(())
     });
     shown.expect("in time");
-    cluster.agents[silent].process.signal(Signal::CONT).expect("it runs");
+    cluster.agents[silent]
+        .process
+        .signal(Signal::CONT)
+        .expect("it runs");
     await_report(&cluster, "a server is back", silent);
-    assert_eq!(reports(&cluster.agents[leader], "a server has failed", silent), 1);
+    assert_eq!(
+        reports(&cluster.agents[leader], "a server has failed", silent),
+        1
+    );
 }

@@ -46,7 +46,10 @@ fn a_killed_leader_is_replaced_without_loss() {
             }
         });
         lost += history.lost(&others[1]);
-        cluster.agents.insert(position, cluster.commands[position].spawn().expect("started"));
+        cluster.agents.insert(
+            position,
+            cluster.commands[position].spawn().expect("started"),
+        );
         cluster.wait_for_all();
         let votes = wait_until("it votes", || {
             anyhow::ensure!(cluster.agents[position].process.started.elapsed() > VOTES_AFTER);
@@ -74,7 +77,9 @@ fn a_paused_leader_answers_no_stale_reads_when_it_continues() {
     let leader = cluster.leader(&[0, 1, 2]);
     let (paused, other) = (&cluster.agents[leader], &cluster.agents[(leader + 1) % 3]);
     paused.process.pause().expect("it runs");
-    let written = wait_until("the others go on", || other.put("/v1/kv/key", "new").map(drop));
+    let written = wait_until("the others go on", || {
+        other.put("/v1/kv/key", "new").map(drop)
+    });
     written.expect("in time");
     // The kernel accepts connections for a paused process, which reads the requests as soon as it
     // continues.
@@ -99,7 +104,10 @@ fn a_paused_leader_answers_no_stale_reads_when_it_continues() {
 fn a_server_without_a_majority_answers_only_stale_reads() {
     let mut cluster = Cluster::start("performance { rpc_hold_timeout = \"1s\" }");
     // An election may take longer than this server holds a request.
-    wait_until("a write", || cluster.agents[0].put("/v1/kv/key", "v").map(drop)).expect("in time");
+    wait_until("a write", || {
+        cluster.agents[0].put("/v1/kv/key", "v").map(drop)
+    })
+    .expect("in time");
     let alone = cluster.agents.swap_remove(0);
     cluster.agents.clear();
     let stale = || alone.connect()?.send("GET", "/v1/kv/key?raw&stale", b"");
@@ -109,18 +117,31 @@ fn a_server_without_a_majority_answers_only_stale_reads() {
         Ok(())
     });
     lost.expect("in time");
-    for (method, path) in
-        [("GET", "/v1/kv/key"), ("GET", "/v1/kv/key?consistent"), ("PUT", "/v1/kv/key")]
-    {
-        let answer = alone.connect().expect("a connection").send(method, path, b"w");
+    for (method, path) in [
+        ("GET", "/v1/kv/key"),
+        ("GET", "/v1/kv/key?consistent"),
+        ("PUT", "/v1/kv/key"),
+    ] {
+        let answer = alone
+            .connect()
+            .expect("a connection")
+            .send(method, path, b"w");
         let answer = answer.expect("an answer");
         assert_eq!(answer.status, 500, "{path}");
-        assert!(answer.text().starts_with("No cluster leader"), "{path}: {}", answer.text());
+        assert!(
+            answer.text().starts_with("No cluster leader"),
+            "{path}: {}",
+            answer.text()
+        );
     }
     let contact = || {
         let answer = stale().expect("an answer");
         assert_eq!(answer.text(), "v");
-        answer.header("X-Consul-Lastcontact").expect("a header").parse::<u64>().expect("a number")
+        answer
+            .header("X-Consul-Lastcontact")
+            .expect("a header")
+            .parse::<u64>()
+            .expect("a number")
     };
     let first = contact();
     let grows = wait_until("the time since the last contact grows", || {
@@ -150,13 +171,23 @@ fn the_smaller_side_of_a_split_says_how_old_its_state_is() {
             let asked = Instant::now();
             let refused = ask("/v1/kv/first").expect("an answer");
             assert_eq!(refused.status, 500);
-            assert!(refused.text().starts_with("No cluster leader"), "{}", refused.text());
+            assert!(
+                refused.text().starts_with("No cluster leader"),
+                "{}",
+                refused.text()
+            );
             let held = asked.elapsed();
-            assert!(held >= HOLD_TIME && held < HOLD_TIME * 2, "refused after {held:?}");
+            assert!(
+                held >= HOLD_TIME && held < HOLD_TIME * 2,
+                "refused after {held:?}"
+            );
             // Both the cut and the request take time.
             let age_min = cut.elapsed();
             let stale = ask("/v1/kv/first?stale").expect("an answer");
-            let contact = stale.header("X-Consul-Lastcontact").expect("a header").parse();
+            let contact = stale
+                .header("X-Consul-Lastcontact")
+                .expect("a header")
+                .parse();
             let contact = Duration::from_millis(contact.expect("a number"));
             let difference = contact.abs_diff(contact.clamp(age_min, before_cut.elapsed()));
             println!("cut off, leader {leads}: the last contact is wrong by {difference:?}");

@@ -41,7 +41,12 @@ const FAULTS: [Fault; 8] = [
 fn clients_see_one_history_through_all_faults() {
     let mut hosts = Hosts::start("");
     let rounds = env_number("TRIBUNE_FAULTS", ROUNDS);
-    let servers: Vec<SocketAddr> = hosts.cluster.agents.iter().map(|agent| agent.http).collect();
+    let servers: Vec<SocketAddr> = hosts
+        .cluster
+        .agents
+        .iter()
+        .map(|agent| agent.http)
+        .collect();
     for register in 0..REGISTERS {
         let path = format!("/v1/kv/register/{register}");
         hosts.cluster.agents[0].put(&path, "0").expect("written");
@@ -53,7 +58,13 @@ fn clients_see_one_history_through_all_faults() {
         let clients: Vec<_> = servers.iter().chain(&servers).zip(1..).collect();
         let run = |(server, number): (&SocketAddr, u64)| {
             let (server, stop, done) = (*server, &stop, done.clone());
-            let client = RegisterClient { server, number, start, stop, done };
+            let client = RegisterClient {
+                server,
+                number,
+                start,
+                stop,
+                done,
+            };
             scope.spawn(|| client.run())
         };
         let clients: Vec<_> = clients.into_iter().map(run).collect();
@@ -64,12 +75,22 @@ fn clients_see_one_history_through_all_faults() {
             }
         }
         drop(stopper);
-        clients.into_iter().map(|client| client.join().expect("a client")).collect()
+        clients
+            .into_iter()
+            .map(|client| client.join().expect("a client"))
+            .collect()
     });
     for register in 0..REGISTERS {
-        let first =
-            Operation { value: 0, is_write: true, began: Duration::ZERO, ended: Duration::ZERO };
-        let operations = histories.iter().flat_map(|history| &history[register]).cloned();
+        let first = Operation {
+            value: 0,
+            is_write: true,
+            began: Duration::ZERO,
+            ended: Duration::ZERO,
+        };
+        let operations = histories
+            .iter()
+            .flat_map(|history| &history[register])
+            .cloned();
         let history: Vec<_> = std::iter::once(first).chain(operations).collect();
         println!("register {register}: {} operations", history.len());
         linearizability::check(&history).expect("a linearizable history");
@@ -86,8 +107,11 @@ fn strike(
 ) {
     let leader = hosts.cluster.leader(&[0, 1, 2]);
     let victim = if leads { leader } else { (leader + 1) % 3 };
-    let others: Vec<_> =
-        servers.iter().filter(|server| **server != servers[victim]).copied().collect();
+    let others: Vec<_> = servers
+        .iter()
+        .filter(|server| **server != servers[victim])
+        .copied()
+        .collect();
     let began = Instant::now();
     hosts.suffer(fault, victim, |hosts| {
         if matches!(fault, Fault::FullDisk) {
@@ -106,8 +130,14 @@ fn strike(
 fn wait_for_operations(servers: &[SocketAddr], progress: &Receiver<SocketAddr>) {
     while progress.try_recv().is_ok() {}
     let (began, mut done) = (Instant::now(), BTreeMap::<_, usize>::new());
-    while servers.iter().any(|server| done.get(server) < Some(&OPERATIONS)) {
-        assert!(began.elapsed() < WAIT_MAX, "only these servers answer: {done:?}");
+    while servers
+        .iter()
+        .any(|server| done.get(server) < Some(&OPERATIONS))
+    {
+        assert!(
+            began.elapsed() < WAIT_MAX,
+            "only these servers answer: {done:?}"
+        );
         if let Ok(server) = progress.recv_timeout(WAIT_MAX) {
             *done.entry(server).or_default() += 1;
         }
@@ -119,10 +149,15 @@ pub fn fill(hosts: &Hosts, victim: usize) {
     let value = "v".repeat(LARGE_BYTES);
     for _ in 0..LARGE_VALUES {
         let written = wait_until("a large value", || {
-            hosts.cluster.agents[(victim + 1) % 3].put("/v1/kv/large", &value).map(drop)
+            hosts.cluster.agents[(victim + 1) % 3]
+                .put("/v1/kv/large", &value)
+                .map(drop)
         });
         written.expect("in time");
     }
     let log = hosts.cluster.agents[victim].process.log();
-    println!("the server reported {} times that it had no space", log.matches("space").count());
+    println!(
+        "the server reported {} times that it had no space",
+        log.matches("space").count()
+    );
 }

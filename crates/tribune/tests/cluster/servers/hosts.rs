@@ -48,7 +48,10 @@ impl Hosts {
         let disk =
             |host| LoopDisk::make(&data.path().join(format!("{host}")), DISK_MIB).map(Arc::new);
         let network = Network::make(3).expect("network namespaces with nft");
-        let disks: Vec<_> = (0..3).map(disk).collect::<Option<_>>().expect("disks on loop devices");
+        let disks: Vec<_> = (0..3)
+            .map(disk)
+            .collect::<Option<_>>()
+            .expect("disks on loop devices");
         let server = |host: usize| {
             let server = AgentCommand::server(program_path(), &disks[host].mount.join("data"));
             let server = server.arg(format!("-node=node{}", host + 1)).config(config);
@@ -56,7 +59,12 @@ impl Hosts {
         };
         let commands = AgentCommand::form_cluster((0..3).map(server).collect());
         let cluster = Cluster::start_all(commands, temp_dir());
-        Hosts { cluster, network, disks, _data: data }
+        Hosts {
+            cluster,
+            network,
+            disks,
+            _data: data,
+        }
     }
 
     /// Causes a fault at a host, and ends it after `during`.
@@ -74,7 +82,10 @@ impl Hosts {
             Fault::Pause => {
                 self.cluster.agents[host].process.pause().expect("it runs");
                 during(self);
-                self.cluster.agents[host].process.signal(Signal::CONT).expect("it runs");
+                self.cluster.agents[host]
+                    .process
+                    .signal(Signal::CONT)
+                    .expect("it runs");
             }
             Fault::CutOff | Fault::Mute => {
                 let others = (0..3).filter(|other| *other != host);
@@ -97,7 +108,10 @@ impl Hosts {
             }
             Fault::PowerCut => {
                 self.disks.iter().for_each(|disk| disk.cut());
-                self.cluster.agents.drain(..).for_each(|agent| agent.process.kill());
+                self.cluster
+                    .agents
+                    .drain(..)
+                    .for_each(|agent| agent.process.kill());
                 for host in 0..self.disks.len() {
                     self.disks[host].unmount().expect("unmounted");
                     self.disks[host].mount().expect("mounted");
@@ -108,7 +122,9 @@ impl Hosts {
     }
 
     fn spawn(&mut self, host: usize) {
-        let agent = self.cluster.commands[host].spawn().expect("the agent starts");
+        let agent = self.cluster.commands[host]
+            .spawn()
+            .expect("the agent starts");
         self.cluster.agents.insert(host, agent);
     }
 }

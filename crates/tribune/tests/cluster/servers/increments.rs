@@ -42,7 +42,9 @@ impl Increments {
             if stop.load(Ordering::Relaxed) {
                 break;
             }
-            let Ok(mut client) = Connection::open(*agent) else { continue };
+            let Ok(mut client) = Connection::open(*agent) else {
+                continue;
+            };
             while !stop.load(Ordering::Relaxed)
                 && increments.one(writer / WRITERS, &mut client, done).is_ok()
             {}
@@ -57,13 +59,18 @@ impl Increments {
         let path = format!("/v1/kv/counter/{counter}");
         let before = client.send("GET", &format!("{path}?raw"), b"")?;
         // A server without a leader answers with an error.
-        let Ok(value) = before.text().parse::<u64>() else { return Ok(()) };
+        let Ok(value) = before.text().parse::<u64>() else {
+            return Ok(());
+        };
         let (path, value) = (format!("{path}?cas={}", before.index()), value + 1);
         let answer = client.send("PUT", &path, value.to_string().as_bytes());
         match answer.as_ref().map(|answer| (answer.status, answer.text())) {
             Ok((200, text)) if text == "false" => {}
             Ok((200, _)) => {
-                assert!(self.acknowledged.insert(value), "{value} was acknowledged twice");
+                assert!(
+                    self.acknowledged.insert(value),
+                    "{value} was acknowledged twice"
+                );
                 done.send(())?;
             }
             _ => drop(self.unclear.insert(value)),
@@ -91,7 +98,9 @@ fn increments_through_client_agents_count_once_too() {
 /// Increments counters through these agents while servers of the cluster are killed.
 fn count_during_kills(cluster: &mut Cluster, agents: &[SocketAddr]) {
     for counter in 0..COUNTERS {
-        cluster.agents[0].put(&format!("/v1/kv/counter/{counter}"), "0").expect("written");
+        cluster.agents[0]
+            .put(&format!("/v1/kv/counter/{counter}"), "0")
+            .expect("written");
     }
     let (done, acknowledgements) = channel();
     let stop = AtomicBool::new(false);
@@ -105,16 +114,25 @@ fn count_during_kills(cluster: &mut Cluster, agents: &[SocketAddr]) {
         let kills = env_number("TRIBUNE_KILLS", KILLS);
         for kill in 0..=kills {
             for _ in 0..env_number("TRIBUNE_INCREMENTS", INCREMENTS) {
-                acknowledgements.recv_timeout(WAIT_MAX).expect("the writers go on");
+                acknowledgements
+                    .recv_timeout(WAIT_MAX)
+                    .expect("the writers go on");
             }
             if kill < kills {
                 let leader = cluster.leader(&[0, 1, 2]);
-                cluster.restart(if kill % 2 == 0 { leader } else { (leader + 1) % 3 });
+                cluster.restart(if kill % 2 == 0 {
+                    leader
+                } else {
+                    (leader + 1) % 3
+                });
                 while acknowledgements.try_recv().is_ok() {}
             }
         }
         drop(stopper);
-        writers.into_iter().map(|writer| writer.join().expect("a writer")).collect()
+        writers
+            .into_iter()
+            .map(|writer| writer.join().expect("a writer"))
+            .collect()
     });
     for (counter, of_counter) in increments.chunks(WRITERS).enumerate() {
         let mut value = None;
@@ -133,12 +151,23 @@ fn count_during_kills(cluster: &mut Cluster, agents: &[SocketAddr]) {
 fn check_counter(counted: u64, increments: &[Increments]) {
     let mut acknowledged = BTreeSet::new();
     for value in increments.iter().flat_map(|writer| &writer.acknowledged) {
-        assert!(acknowledged.insert(*value), "{value} was acknowledged twice");
+        assert!(
+            acknowledged.insert(*value),
+            "{value} was acknowledged twice"
+        );
     }
-    assert!(acknowledged.last() <= Some(&counted), "an acknowledged increment was lost");
+    assert!(
+        acknowledged.last() <= Some(&counted),
+        "an acknowledged increment was lost"
+    );
     for value in 1..=counted {
-        let is_unclear = increments.iter().any(|writer| writer.unclear.contains(&value));
+        let is_unclear = increments
+            .iter()
+            .any(|writer| writer.unclear.contains(&value));
         let is_known = acknowledged.contains(&value) || is_unclear;
-        assert!(is_known, "the increment to {value} counted, but was refused");
+        assert!(
+            is_known,
+            "the increment to {value} counted, but was refused"
+        );
     }
 }

@@ -84,14 +84,23 @@ impl RegisterClient<'_> {
             1 => client.send("GET", &path, b""),
             _ => client.send("GET", &format!("{path}&consistent"), b""),
         };
-        let unknown = Operation { value, is_write, began, ended: Duration::MAX };
+        let unknown = Operation {
+            value,
+            is_write,
+            began,
+            ended: Duration::MAX,
+        };
         match answer {
             Ok(answer) if answer.status == 200 => {
                 let ended = self.start.elapsed();
                 let _ = self.done.send(self.server);
                 let read = || answer.text().parse().expect("a number");
                 let value = if is_write { value } else { read() };
-                Ok(Some(Operation { value, ended, ..unknown }))
+                Ok(Some(Operation {
+                    value,
+                    ended,
+                    ..unknown
+                }))
             }
             Ok(_) => Ok(is_write.then_some(unknown)),
             Err(_) => Err(is_write.then_some(unknown)),
@@ -114,10 +123,24 @@ struct Zone {
 /// It is not linearizable; names the value that shows it.
 pub fn check(history: &[Operation]) -> Result<(), String> {
     let mut zones = BTreeMap::new();
-    for Operation { value, is_write, began, ended } in history {
-        let first = Zone { written: None, first_end: *ended, last_begin: *began };
+    for Operation {
+        value,
+        is_write,
+        began,
+        ended,
+    } in history
+    {
+        let first = Zone {
+            written: None,
+            first_end: *ended,
+            last_begin: *began,
+        };
         let zone = zones.entry(*value).or_insert(first);
-        zone.written = if *is_write { Some(*began) } else { zone.written };
+        zone.written = if *is_write {
+            Some(*began)
+        } else {
+            zone.written
+        };
         zone.first_end = zone.first_end.min(*ended);
         zone.last_begin = zone.last_begin.max(*began);
     }
@@ -133,17 +156,27 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
     let mut before = (Duration::ZERO, &0);
     for (begin, (end, value)) in &certain {
         if *begin < before.0 {
-            let with_value =
-                |value| history.iter().filter(move |operation| operation.value == value);
+            let with_value = |value| {
+                history
+                    .iter()
+                    .filter(move |operation| operation.value == value)
+            };
             let both: Vec<_> = with_value(*before.1).chain(with_value(**value)).collect();
-            return Err(format!("two values were current at the same time: {both:#?}"));
+            return Err(format!(
+                "two values were current at the same time: {both:#?}"
+            ));
         }
         before = (*end, value);
     }
-    for (value, zone) in zones.iter().filter(|(_, zone)| zone.first_end > zone.last_begin) {
+    for (value, zone) in zones
+        .iter()
+        .filter(|(_, zone)| zone.first_end > zone.last_begin)
+    {
         let around = certain.range(..zone.last_begin).next_back();
         if let Some((_, (end, other))) = around.filter(|(_, (end, _))| zone.first_end < *end) {
-            return Err(format!("{value} was current while {other} was, until {end:?}"));
+            return Err(format!(
+                "{value} was current while {other} was, until {end:?}"
+            ));
         }
     }
     Ok(())
@@ -159,9 +192,15 @@ mod tests {
     fn has_order(current: Option<u64>, rest: &[Operation]) -> bool {
         let first_end = rest.iter().map(|operation| operation.ended).min();
         // Writes with an unknown outcome may not have happened.
-        rest.iter().all(|operation| operation.ended == Duration::MAX)
+        rest.iter()
+            .all(|operation| operation.ended == Duration::MAX)
             || (0..rest.len()).any(|next| {
-                let Operation { value, is_write, began, .. } = rest[next];
+                let Operation {
+                    value,
+                    is_write,
+                    began,
+                    ..
+                } = rest[next];
                 let mut rest = rest.to_vec();
                 rest.remove(next);
                 first_end.is_some_and(|end| began < end)

@@ -36,14 +36,23 @@ impl Cluster {
     pub fn start(config: &str) -> Cluster {
         let data = temp_dir();
         let commands = AgentCommand::cluster(&program_path(), data.path(), 3);
-        let commands = commands.into_iter().map(|server| server.config(config)).collect();
+        let commands = commands
+            .into_iter()
+            .map(|server| server.config(config))
+            .collect();
         Cluster::start_all(commands, data)
     }
 
     /// Starts servers that form a cluster, and waits until each of them accepts writes.
     pub fn start_all(commands: Vec<AgentCommand>, data: TempDir) -> Cluster {
-        let spawned = commands.iter().map(|command| command.spawn().expect("the agent starts"));
-        let cluster = Cluster { agents: spawned.collect(), commands, data };
+        let spawned = commands
+            .iter()
+            .map(|command| command.spawn().expect("the agent starts"));
+        let cluster = Cluster {
+            agents: spawned.collect(),
+            commands,
+            data,
+        };
         cluster.wait_for_all();
         cluster
     }
@@ -81,6 +90,9 @@ impl Cluster {
     /// Kills a server and starts it again.
     pub fn restart(&mut self, server: usize) {
         self.agents.remove(server).process.kill();
-        self.agents.insert(server, self.commands[server].spawn().expect("the agent starts"));
+        self.agents.insert(
+            server,
+            self.commands[server].spawn().expect("the agent starts"),
+        );
     }
 }

@@ -16,9 +16,16 @@ impl Cluster {
     fn recover(&self, server: usize, flags: &[&str]) -> Result<String, String> {
         let data = format!("-data-dir={}", self.data_of(server).display());
         let words = [&["recover", data.as_str()], flags].concat();
-        let said = program(&words).stderr(Stdio::piped()).output().expect("its end");
+        let said = program(&words)
+            .stderr(Stdio::piped())
+            .output()
+            .expect("its end");
         let text = |bytes| String::from_utf8(bytes).expect("text");
-        if said.status.success() { Ok(text(said.stdout)) } else { Err(text(said.stderr)) }
+        if said.status.success() {
+            Ok(text(said.stdout))
+        } else {
+            Err(text(said.stderr))
+        }
     }
 }
 
@@ -45,7 +52,9 @@ fn one_of_three_servers_continues_and_the_others_join_again() {
     let (survivor, third) = ((leader + 1) % 3, (leader + 2) % 3);
     let mut history = History::default();
     load_until(&mut history, cluster.agents[leader].http, 300, || {});
-    cluster.agents[leader].put("/v1/kv/kept", "v").expect("written");
+    cluster.agents[leader]
+        .put("/v1/kv/kept", "v")
+        .expect("written");
     let kept = || cluster.agents[survivor].get("/v1/kv/kept?raw&stale");
     wait_until_equal("the survivor has all", &"v".to_owned(), kept).expect("in time");
     let refused = cluster.recover(survivor, &[]).expect_err("it runs");
@@ -54,7 +63,9 @@ fn one_of_three_servers_continues_and_the_others_join_again() {
     // The other two acknowledge writes that the survivor never gets.
     cluster.agents[survivor].process.pause().expect("it runs");
     for number in 0..50 {
-        cluster.agents[leader].put(&format!("/v1/kv/lost/{number}"), "v").expect("written");
+        cluster.agents[leader]
+            .put(&format!("/v1/kv/lost/{number}"), "v")
+            .expect("written");
     }
     let (shown, _) = get(&cluster.agents[leader], "/v1/kv/lost/?keys");
     cluster.agents.clear();
@@ -69,16 +80,23 @@ fn one_of_three_servers_continues_and_the_others_join_again() {
     let identity = Identity(cluster.data_of(survivor).join("identity.json"));
     let before = identity.read();
     identity.plan(&before, &json!("00000000-0000-0000-0000-000000000001"));
-    assert_eq!(cluster.recover(survivor, &[]).expect("described"), described);
+    assert_eq!(
+        cluster.recover(survivor, &[]).expect("described"),
+        described
+    );
     assert_eq!(identity.read(), before);
     cluster.recover(survivor, &["-lead"]).expect("recovered");
     // As if the process had ended directly after it wrote the new state.
     let after = identity.read();
     assert_ne!(after["incarnation"], before["incarnation"]);
     identity.plan(&before, &after["incarnation"]);
-    let refused = cluster.recover(survivor, &["-lead"]).expect_err("it leads alone");
+    let refused = cluster
+        .recover(survivor, &["-lead"])
+        .expect_err("it leads alone");
     assert!(refused.contains("the only one in its cluster"), "{refused}");
-    let mut first = cluster.commands[survivor].spawn().expect("the agent starts");
+    let mut first = cluster.commands[survivor]
+        .spawn()
+        .expect("the agent starts");
     first.first_write().expect("a write");
     assert_eq!(history.lost(&first), 0);
     assert_eq!(first.get("/v1/kv/kept?raw").expect("read"), "v");
@@ -90,12 +108,21 @@ fn one_of_three_servers_continues_and_the_others_join_again() {
     let mut old = cluster.commands[third].spawn().expect("the agent starts");
     assert_eq!(old.process.wait().expect("its end").code(), Some(1));
     let said = old.process.log();
-    assert!(said.contains("recovered from the data of another server"), "{said}");
-    first.process.wait_for_log("refused a server").expect("reported");
+    assert!(
+        said.contains("recovered from the data of another server"),
+        "{said}"
+    );
+    first
+        .process
+        .wait_for_log("refused a server")
+        .expect("reported");
     std::fs::remove_dir_all(cluster.data_of(third)).expect("deleted");
 
     let others = [leader, third].map(|server| cluster.commands[server].spawn().expect("starts"));
-    first.process.wait_for_log("voters=\"node1, node2, node3\"").expect("all have votes");
+    first
+        .process
+        .wait_for_log("voters=\"node1, node2, node3\"")
+        .expect("all have votes");
     drop(first);
     let written = wait_until("they go on", || others[0].put("/v1/kv/key", "v").map(drop));
     written.expect("in time");

@@ -36,10 +36,15 @@ fn all_services_of_a_client_agent_arrive_in_the_catalog() {
     let arrived = wait_until_equal("the services", &Some(count), || {
         let node = server.get("/v1/catalog/node-services/client1?stale")?;
         let node: Value = serde_json::from_str(&node)?;
-        Ok(node["Services"].as_array().map(|services| services.len() as u64))
+        Ok(node["Services"]
+            .as_array()
+            .map(|services| services.len() as u64))
     });
     arrived.expect("in time");
-    println!("{count} services: in the catalog after {:?}", began.elapsed());
+    println!(
+        "{count} services: in the catalog after {:?}",
+        began.elapsed()
+    );
 }
 
 /// Registers services with a check each, until there are `count`.
@@ -66,20 +71,40 @@ fn agents_that_start_at_the_same_time_soon_know_each_other() {
     for start in ["first start", "start after a kill"] {
         let began = Instant::now();
         clients.restart();
-        println!("{start} of {count} agents: ready after {:?}", began.elapsed());
-        let agents: Vec<&Agent> = clients.cluster.agents.iter().chain(&clients.agents).collect();
+        println!(
+            "{start} of {count} agents: ready after {:?}",
+            began.elapsed()
+        );
+        let agents: Vec<&Agent> = clients
+            .cluster
+            .agents
+            .iter()
+            .chain(&clients.agents)
+            .collect();
         for agent in &agents {
             let known = wait_until_equal("the members", &agents.len(), || {
-                Ok(agent.get("/v1/agent/members")?.matches(r#""Status":1"#).count())
+                Ok(agent
+                    .get("/v1/agent/members")?
+                    .matches(r#""Status":1"#)
+                    .count())
             });
             known.expect("in time");
         }
-        println!("{start} of {count} agents: all know all after {:?}", began.elapsed());
+        println!(
+            "{start} of {count} agents: all know all after {:?}",
+            began.elapsed()
+        );
         let healthy = wait_until_equal("the catalog", &agents.len(), || {
-            Ok(agents[0].get("/v1/health/state/passing?stale")?.matches(r#""serfHealth""#).count())
+            Ok(agents[0]
+                .get("/v1/health/state/passing?stale")?
+                .matches(r#""serfHealth""#)
+                .count())
         });
         healthy.expect("in time");
-        println!("{start} of {count} agents: in the catalog after {:?}", began.elapsed());
+        println!(
+            "{start} of {count} agents: in the catalog after {:?}",
+            began.elapsed()
+        );
     }
 }
 

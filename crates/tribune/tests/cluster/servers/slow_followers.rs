@@ -51,11 +51,21 @@ fn a_follower_with_a_slow_disk_ends_with_the_log_of_the_leader() {
     });
     for change in 0..env_number("TRIBUNE_LEADERS", LEADERS) {
         let leader = hosts.cluster.leader(&[0, 1, 2]);
-        let fault = if change % 2 == 0 { Fault::Restart } else { Fault::Kill };
+        let fault = if change % 2 == 0 {
+            Fault::Restart
+        } else {
+            Fault::Kill
+        };
         let began = Instant::now();
         hosts.suffer(fault, leader, |hosts| {
-            let other = (0..3).find(|host| ![leader, slow].contains(host)).expect("another");
-            write(hosts.cluster.commands[other].http(), "change", &change.to_string());
+            let other = (0..3)
+                .find(|host| ![leader, slow].contains(host))
+                .expect("another");
+            write(
+                hosts.cluster.commands[other].http(),
+                "change",
+                &change.to_string(),
+            );
         });
         println!("{fault:?} of a leader: writes after {:?}", began.elapsed());
         hosts.cluster.wait_for_all();
@@ -73,14 +83,24 @@ fn a_follower_that_was_cut_off_past_two_snapshots_catches_up_under_load() {
     let leader = hosts.cluster.leader(&[0, 1, 2]);
     let (follower, server) = ((leader + 1) % 3, hosts.cluster.commands[leader].http());
     let snapshots = |hosts: &Hosts| {
-        hosts.cluster.agents[leader].process.log().matches("wrote a snapshot").count()
+        hosts.cluster.agents[leader]
+            .process
+            .log()
+            .matches("wrote a snapshot")
+            .count()
     };
     let (stop, times) = (AtomicBool::new(false), Mutex::new(Vec::new()));
     // The number of writes since the last call, and their p99.
     let writes = || {
         let mut times = std::mem::take(&mut *times.lock().expect("times"));
         times.sort();
-        (times.len(), times.get(times.len() * 99 / 100).copied().unwrap_or_default())
+        (
+            times.len(),
+            times
+                .get(times.len() * 99 / 100)
+                .copied()
+                .unwrap_or_default(),
+        )
     };
     let (before, (copying, during)) = std::thread::scope(|scope| {
         let stopper = StopOnDrop(&stop);
@@ -107,8 +127,11 @@ fn a_follower_that_was_cut_off_past_two_snapshots_catches_up_under_load() {
         drop(stopper);
         (before, writes())
     });
-    let memory_mib =
-        hosts.cluster.agents[leader].process.memory_kib("VmHWM").expect("a figure") / 1024;
+    let memory_mib = hosts.cluster.agents[leader]
+        .process
+        .memory_kib("VmHWM")
+        .expect("a figure")
+        / 1024;
     let copying_mib = (copying * VALUE_BYTES) as u64 >> 20;
     println!("p99 of writes: {before:?}, {during:?} while it caught up");
     let needed = format!("the leader needed {memory_mib} MiB, {copying_mib} written meanwhile");
@@ -129,15 +152,19 @@ fn wait_for_snapshots(hosts: &Hosts, snapshots: &dyn Fn(&Hosts) -> usize, count:
 fn write(server: SocketAddr, key: &str, value: &str) {
     let written = wait_until("a write", || {
         let path = format!("/v1/kv/{key}");
-        request(server, "PUT", &path, &[], Some(value))?.good().map(drop)
+        request(server, "PUT", &path, &[], Some(value))?
+            .good()
+            .map(drop)
     });
     written.expect("in time");
 }
 
 /// Writes large values, and records how long each write takes.
 fn write_until(server: SocketAddr, writer: usize, times: &Mutex<Vec<Duration>>, stop: &AtomicBool) {
-    let (mut client, value) =
-        (Connection::open(server).expect("a connection"), [b'v'; VALUE_BYTES]);
+    let (mut client, value) = (
+        Connection::open(server).expect("a connection"),
+        [b'v'; VALUE_BYTES],
+    );
     for count in 0_usize.. {
         if stop.load(Ordering::Relaxed) {
             break;
@@ -155,7 +182,10 @@ fn wait_until_same(hosts: &Hosts) {
     let rows = |agent: &Agent| agent.get("/v1/kv/?recurse&stale");
     for agent in &hosts.cluster.agents[1..] {
         let same = wait_until("the same state", || {
-            anyhow::ensure!(rows(agent)? == rows(&hosts.cluster.agents[0])?, "they differ");
+            anyhow::ensure!(
+                rows(agent)? == rows(&hosts.cluster.agents[0])?,
+                "they differ"
+            );
             Ok(())
         });
         same.expect("in time");

@@ -25,8 +25,14 @@ const WRITES: usize = 40;
 /// The longest time of a write. Usually, it is below three seconds.
 const SLOWEST: Duration = Duration::from_secs(8);
 
-const TROUBLES: [Fault; 6] =
-    [Fault::Pause, Fault::Kill, Fault::CutOff, Fault::Mute, Fault::FrozenDisk, Fault::FullDisk];
+const TROUBLES: [Fault; 6] = [
+    Fault::Pause,
+    Fault::Kill,
+    Fault::CutOff,
+    Fault::Mute,
+    Fault::FrozenDisk,
+    Fault::FullDisk,
+];
 
 /// A write of a client.
 struct Write {
@@ -41,12 +47,18 @@ fn write_keys(agent: usize, address: SocketAddr, stop: &AtomicBool, done: &Sende
     let mut connection = Connection::open(address).expect("a connection");
     let mut write = |path: &str, body: &str| {
         let began = Instant::now();
-        let answer = connection.send("PUT", path, body.as_bytes()).expect("an answer of the agent");
+        let answer = connection
+            .send("PUT", path, body.as_bytes())
+            .expect("an answer of the agent");
         let text = answer.text().trim().to_owned();
         let is_done = answer.status == 200 && text != "false";
         let error = (!is_done).then(|| format!("{path}: {} {text}", answer.status));
         // At the end of the test, nobody counts the writes.
-        let _ = done.send(Write { agent, took: began.elapsed(), error });
+        let _ = done.send(Write {
+            agent,
+            took: began.elapsed(),
+            error,
+        });
         text
     };
     for number in 0.. {
@@ -68,14 +80,22 @@ fn watch(what: &str, done: &Receiver<Write>) {
     let (began, mut counts) = (Instant::now(), BTreeMap::<usize, usize>::new());
     let (mut slowest, mut errors) = (Duration::ZERO, Vec::new());
     while counts.len() < AGENTS || counts.values().any(|count| *count < WRITES) {
-        assert!(began.elapsed() < WAIT_MAX, "{what}: only these agents work: {counts:?}");
-        let Ok(write) = done.recv_timeout(WAIT_MAX) else { continue };
+        assert!(
+            began.elapsed() < WAIT_MAX,
+            "{what}: only these agents work: {counts:?}"
+        );
+        let Ok(write) = done.recv_timeout(WAIT_MAX) else {
+            continue;
+        };
         *counts.entry(write.agent).or_default() += 1;
         slowest = slowest.max(write.took);
         errors.extend(write.error);
     }
     let writes: usize = counts.values().sum();
-    println!("{what}: {writes} writes, {} failed, the slowest took {slowest:?}", errors.len());
+    println!(
+        "{what}: {writes} writes, {} failed, the slowest took {slowest:?}",
+        errors.len()
+    );
     assert!(errors.is_empty(), "{what}: {errors:?}");
     assert!(slowest < SLOWEST, "{what}: {slowest:?}");
 }
@@ -89,7 +109,10 @@ fn measure_writes_through_client_agents_while_one_server_is_in_trouble() {
         let (name, servers) = (format!("client{number}"), &hosts.cluster.commands);
         let command =
             AgentCommand::client(program_path(), &name, &data.path().join(&name), servers);
-        command.arg(format!("-bind={here}")).spawn().expect("it starts")
+        command
+            .arg(format!("-bind={here}"))
+            .spawn()
+            .expect("it starts")
     };
     let agents: Vec<Agent> = (0..AGENTS).map(client).collect();
     for agent in &agents {
@@ -110,7 +133,11 @@ fn measure_writes_through_client_agents_while_one_server_is_in_trouble() {
                 // The client agents have left the server that was in trouble last.
                 let mut followers =
                     (0..3).filter(|server| *server != leader && Some(*server) != last);
-                let victim = if leads { leader } else { followers.next().expect("a follower") };
+                let victim = if leads {
+                    leader
+                } else {
+                    followers.next().expect("a follower")
+                };
                 last = Some(victim);
                 let role = if leads { "leader" } else { "follower" };
                 hosts.suffer(trouble, victim, |hosts| {

@@ -31,7 +31,9 @@ fn kills_under_load_lose_no_acknowledged_write() {
     let mut times = Vec::new();
     let mut random = seed;
     for kill in 0..kills {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
+        random = random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963);
         let writes = 200 + (random >> 33) % 1_500;
         let address = agent.http;
         load_until(&mut history, address, writes, || agent.process.kill());

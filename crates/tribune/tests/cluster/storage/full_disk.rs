@@ -38,7 +38,9 @@ impl SmallDisk {
     pub fn mount(&self, how: &str, mib: u64) -> Option<()> {
         let options = format!("{how}size={mib}m");
         let mut command = Command::new("mount");
-        command.args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(&self.0);
+        command
+            .args(["-t", "tmpfs", "-o", &options, "tmpfs"])
+            .arg(&self.0);
         command.status().ok()?.success().then_some(())
     }
 }
@@ -65,7 +67,10 @@ fn fill(agent: &Agent) -> Known {
                     let key = format!("/v1/kv/full/{client}/{n}");
                     let started = Instant::now();
                     let answer = connection.send("PUT", &key, &[n; VALUE_BYTES]);
-                    assert!(started.elapsed() < ANSWER_TIME_MAX, "a write waits for room");
+                    assert!(
+                        started.elapsed() < ANSWER_TIME_MAX,
+                        "a write waits for room"
+                    );
                     let answer = answer.expect("an answer");
                     match answer.status {
                         200 => known.lock().expect("known").insert(key, Some(n)),
@@ -86,8 +91,9 @@ fn fill(agent: &Agent) -> Known {
 fn check(agent: &Agent, known: &Known) {
     let mut client = agent.connect().expect("a connection");
     for (key, value) in known {
-        let Answer { status, body, .. } =
-            client.send("GET", &format!("{key}?raw"), b"").expect("an answer");
+        let Answer { status, body, .. } = client
+            .send("GET", &format!("{key}?raw"), b"")
+            .expect("an answer");
         match value {
             None => assert_eq!(status, 404, "{key} is deleted"),
             Some(n) => assert!(status == 200 && body == [*n; VALUE_BYTES], "{key} is lost"),
@@ -103,14 +109,20 @@ fn delete_some(agent: &Agent, known: &mut Known) {
         let started = Instant::now();
         let answer = client.send("DELETE", key, b"");
         assert!(is_good(&answer), "{key} is not deleted: {answer:?}");
-        assert!(started.elapsed() < ANSWER_TIME_MAX, "a delete waits for room");
+        assert!(
+            started.elapsed() < ANSWER_TIME_MAX,
+            "a delete waits for room"
+        );
         *value = None;
     }
 }
 
 fn write(agent: &Agent) -> Option<u16> {
     let mut client = agent.connect().expect("a connection");
-    client.send("PUT", "/v1/kv/after", b"1").ok().map(|answer| answer.status)
+    client
+        .send("PUT", "/v1/kv/after", b"1")
+        .ok()
+        .map(|answer| answer.status)
 }
 
 fn filled_up(disk: &SmallDisk, data: &Path) {
@@ -119,7 +131,11 @@ fn filled_up(disk: &SmallDisk, data: &Path) {
     assert!(!known.is_empty());
     check(&agent, &known);
     delete_some(&agent, &mut known);
-    assert_eq!(write(&agent), Some(507), "deletes alone make no room in the log");
+    assert_eq!(
+        write(&agent),
+        Some(507),
+        "deletes alone make no room in the log"
+    );
     check(&agent, &known);
 
     agent.process.kill();
@@ -127,18 +143,28 @@ fn filled_up(disk: &SmallDisk, data: &Path) {
     check(&agent, &known);
     delete_some(&agent, &mut known);
     check(&agent, &known);
-    assert_eq!(write(&agent), Some(507), "the disk is as full after a restart");
+    assert_eq!(
+        write(&agent),
+        Some(507),
+        "the disk is as full after a restart"
+    );
 
     disk.mount("remount,", DISK_MIB * 4).expect("a larger disk");
     let started = Instant::now();
     while write(&agent) != Some(200) {
-        assert!(started.elapsed() < ANSWER_TIME_MAX, "no write although there is room");
+        assert!(
+            started.elapsed() < ANSWER_TIME_MAX,
+            "no write although there is room"
+        );
     }
     check(&agent, &known);
     agent.process.kill();
     let agent = server(data).start().expect("ready");
     check(&agent, &known);
-    println!("{} writes before the disk was full, all there after two restarts", known.len());
+    println!(
+        "{} writes before the disk was full, all there after two restarts",
+        known.len()
+    );
 }
 
 #[test]
@@ -156,6 +182,10 @@ fn deleting_all_keys_frees_a_full_disk_in_spite_of_their_history() {
     let disk = SmallDisk::make(dir.path().join("disk")).expect("root may mount a tmpfs");
     let agent = start(&server(&disk.0.join("data")));
     fill(&agent);
-    assert!(is_good(&agent.connect().unwrap().send("DELETE", "/v1/kv/?recurse", b"")));
+    assert!(is_good(&agent.connect().unwrap().send(
+        "DELETE",
+        "/v1/kv/?recurse",
+        b""
+    )));
     tribune_testkit::wait_until_equal("a write", &Some(200), || Ok(write(&agent))).unwrap();
 }

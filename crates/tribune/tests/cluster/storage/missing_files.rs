@@ -35,9 +35,18 @@ fn used(is_killed: bool) -> TempDir {
 /// The error of an agent that does not start in a directory.
 fn refusal(dir: &Path) -> String {
     let data = format!("-data-dir={}", dir.display());
-    let words =
-        ["agent", "-server", "-bootstrap-expect=1", "-bind=127.0.0.1", "-node=node1", &data];
-    let said = program(&words).stderr(Stdio::piped()).output().expect("its end");
+    let words = [
+        "agent",
+        "-server",
+        "-bootstrap-expect=1",
+        "-bind=127.0.0.1",
+        "-node=node1",
+        &data,
+    ];
+    let said = program(&words)
+        .stderr(Stdio::piped())
+        .output()
+        .expect("its end");
     assert_eq!(said.status.code(), Some(1));
     String::from_utf8_lossy(&said.stderr).into_owned()
 }
@@ -79,14 +88,20 @@ fn a_server_reports_a_missing_log_or_missing_registrations() {
             let _ = std::fs::remove_dir(dir.join(name));
             std::fs::rename(&aside, dir.join(name)).expect("moved back");
         }
-        for file in std::fs::read_dir(dir.join("log")).expect("a folder").flatten() {
+        for file in std::fs::read_dir(dir.join("log"))
+            .expect("a folder")
+            .flatten()
+        {
             // The ballast alone is not a log.
             if file.file_name() != "ballast" {
                 std::fs::remove_file(file.path()).expect("removed");
             }
         }
         let refused = refusal(dir);
-        assert!(refused.contains("start once with -accept-missing=log"), "{refused}");
+        assert!(
+            refused.contains("start once with -accept-missing=log"),
+            "{refused}"
+        );
         let agent = start(&server(dir).arg("-accept-missing=log"));
         assert_eq!(get(&agent, "/v1/kv/k1").0, 404);
         let (_, services) = get(&agent, "/v1/agent/services");
@@ -110,10 +125,13 @@ fn a_truncated_file_of_registrations_is_noticed() {
 #[test]
 fn a_log_that_an_older_copy_has_overwritten_is_noticed() {
     let dir = used(false);
-    let files = std::fs::read_dir(dir.path().join("log")).unwrap().map(|it| it.unwrap().path());
+    let files = std::fs::read_dir(dir.path().join("log"))
+        .unwrap()
+        .map(|it| it.unwrap().path());
     let copy = Vec::from_iter(files.map(|path| (std::fs::read(&path).unwrap(), path)));
     stop(start(&server(dir.path())));
-    copy.into_iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+    copy.into_iter()
+        .for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
     let error = server(dir.path()).start().unwrap_err().to_string();
     assert!(error.contains("older copy"), "{error}");
     let agent = start(&server(dir.path()).arg("-accept-missing=log"));

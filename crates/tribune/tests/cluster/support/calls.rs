@@ -17,9 +17,17 @@ pub const CLOSED: &str =
 pub fn try_run(folder: &Path, words: &str) -> Result<String, String> {
     std::fs::create_dir_all(folder).expect("a folder");
     let mut run = command(program_path());
-    let output = run.args(words.split(' ')).current_dir(folder).output().expect("it runs");
+    let output = run
+        .args(words.split(' '))
+        .current_dir(folder)
+        .output()
+        .expect("it runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() { Ok(text) } else { Err(text) }
+    if output.status.success() {
+        Ok(text)
+    } else {
+        Err(text)
+    }
 }
 
 pub fn run(folder: &Path, words: &str) -> String {
@@ -33,14 +41,24 @@ pub fn send(
     path: &str,
     body: &str,
 ) -> anyhow::Result<Answer> {
-    request(to, method, path, &[("X-Consul-Token".into(), token.into())], Some(body))
+    request(
+        to,
+        method,
+        path,
+        &[("X-Consul-Token".into(), token.into())],
+        Some(body),
+    )
 }
 
 /// The answer to a request, which is repeated until it succeeds.
 pub fn eventually(to: SocketAddr, token: &str, method: &str, path: &str, body: &str) -> Value {
     let mut text = String::new();
-    wait_until(path, || send(to, token, method, path, body)?.good().map(|good| text = good))
-        .expect("in time");
+    wait_until(path, || {
+        send(to, token, method, path, body)?
+            .good()
+            .map(|good| text = good)
+    })
+    .expect("in time");
     serde_json::from_str(&text).unwrap_or_default()
 }
 

@@ -23,7 +23,11 @@ impl LoopDisk {
     /// `mkfs.ext4`.
     pub fn make(base: &Path, mib: u64) -> Option<LoopDisk> {
         let (image, mount) = (base.join("disk.img"), base.join("mount"));
-        let disk = LoopDisk { image, mount, is_frozen: AtomicBool::new(false) };
+        let disk = LoopDisk {
+            image,
+            mount,
+            is_frozen: AtomicBool::new(false),
+        };
         std::fs::create_dir_all(base).ok()?;
         File::create(&disk.image).ok()?.set_len(mib << 20).ok()?;
         run("mkfs.ext4", &["-q", "-F", &disk.image.to_string_lossy()])?;
@@ -33,7 +37,15 @@ impl LoopDisk {
 
     pub fn mount(&self) -> Option<()> {
         std::fs::create_dir_all(&self.mount).ok()?;
-        run("mount", &["-o", "loop", &self.image.to_string_lossy(), &self.mount.to_string_lossy()])
+        run(
+            "mount",
+            &[
+                "-o",
+                "loop",
+                &self.image.to_string_lossy(),
+                &self.mount.to_string_lossy(),
+            ],
+        )
     }
 
     pub fn unmount(&self) -> Option<()> {

@@ -23,10 +23,23 @@ impl Network {
         // These networks are for tests of devices, and never routed. Source: RFC 2544.
         let [.., high, low] = (process * 8 + number).to_be_bytes();
         let name = format!("tb{process}-{number}");
-        let network = Network { name, subnet: [198, 18 + high % 2, low], hosts };
+        let network = Network {
+            name,
+            subnet: [198, 18 + high % 2, low],
+            hosts,
+        };
         let bridge = network.name.as_str();
         run("ip", &["link", "add", bridge, "type", "bridge"])?;
-        run("ip", &["address", "add", &format!("{}/24", network.address(hosts)), "dev", bridge])?;
+        run(
+            "ip",
+            &[
+                "address",
+                "add",
+                &format!("{}/24", network.address(hosts)),
+                "dev",
+                bridge,
+            ],
+        )?;
         run("ip", &["link", "set", bridge, "up"])?;
         for host in 0..hosts {
             network.add(host)?;
@@ -67,7 +80,10 @@ impl Network {
 
     /// Drops all packets from one host to another, until [`Network::heal`].
     pub fn cut(&self, from: usize, to: usize) {
-        let rule = format!("add rule ip faults input ip saddr {} drop", self.address(from));
+        let rule = format!(
+            "add rule ip faults input ip saddr {} drop",
+            self.address(from)
+        );
         self.run(to, &["nft", &rule]).expect("a rule");
     }
 
@@ -81,7 +97,8 @@ impl Network {
 
     pub fn heal(&self) {
         for host in 0..self.hosts {
-            self.run(host, &["nft", "flush chain ip faults input"]).expect("no rules");
+            self.run(host, &["nft", "flush chain ip faults input"])
+                .expect("no rules");
         }
     }
 }

@@ -11,16 +11,26 @@ pub const STRICT: &str =
 
 /// Makes a CA in a folder, with the certificates of a server and of a client agent.
 pub fn make_ca(folder: &Path) {
-    for words in ["tls ca create", "tls cert create -server", "tls cert create -client"] {
+    for words in [
+        "tls ca create",
+        "tls cert create -server",
+        "tls cert create -client",
+    ] {
         run(folder, words);
     }
     let key = std::fs::read_to_string(folder.join("consul-agent-ca-key.pem")).expect("a key");
-    assert!(key.starts_with("-----BEGIN EC PRIVATE KEY"), "Consul signs with no other form");
+    assert!(
+        key.starts_with("-----BEGIN EC PRIVATE KEY"),
+        "Consul signs with no other form"
+    );
 }
 
 /// Trusts the CA in a folder.
 pub fn trust(folder: &Path) -> String {
-    format!("tls {{ defaults {{ ca_file = {:?} }} }}\n", folder.join("consul-agent-ca.pem"))
+    format!(
+        "tls {{ defaults {{ ca_file = {:?} }} }}\n",
+        folder.join("consul-agent-ca.pem")
+    )
 }
 
 /// Shows a certificate in a folder, such as `server-consul-0`.

@@ -69,7 +69,9 @@ fn write(
     stop: &AtomicBool,
     index: &Mutex<u64>,
 ) -> (u64, u64) {
-    let Ok(mut client) = Connection::open(address) else { return (acknowledged, sent) };
+    let Ok(mut client) = Connection::open(address) else {
+        return (acknowledged, sent);
+    };
     let path = format!("/v1/kv/w/{writer}");
     while !stop.load(Ordering::Relaxed) {
         sent += 1;
@@ -110,9 +112,16 @@ impl History {
             *acknowledged = found;
             *sent = found.max(*sent);
         }
-        let index = client.send("GET", "/v1/kv/?keys", b"").expect("an answer").index();
+        let index = client
+            .send("GET", "/v1/kv/?keys", b"")
+            .expect("an answer")
+            .index();
         if lost == 0 {
-            assert!(index >= self.index, "the index went back from {} to {index}", self.index);
+            assert!(
+                index >= self.index,
+                "the index went back from {} to {index}",
+                self.index
+            );
         }
         self.index = index.max(newest);
         lost

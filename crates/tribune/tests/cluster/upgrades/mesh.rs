@@ -27,8 +27,16 @@ pub fn write(agent: &Agent, part: &str) {
     for entry in serde_json::from_str::<Vec<Value>>(&entries).expect("entries") {
         assert_eq!(ask("PUT", "/v1/config", entry), true);
     }
-    ask("DELETE", &format!("/v1/config/service-defaults/{part}-deleted"), Value::Null);
-    ask("PUT", &format!("{RESOURCES}{part}"), json!({ "data": { "services": [part] } }));
+    ask(
+        "DELETE",
+        &format!("/v1/config/service-defaults/{part}-deleted"),
+        Value::Null,
+    );
+    ask(
+        "PUT",
+        &format!("{RESOURCES}{part}"),
+        json!({ "data": { "services": [part] } }),
+    );
 
     let exact = format!("/v1/connect/intentions/exact?source=web&destination={part}-db");
     ask("PUT", &exact, json!({ "Action": "allow" }));
@@ -43,7 +51,10 @@ pub fn write(agent: &Agent, part: &str) {
     ask("PUT", "/v1/catalog/register", node);
     let address = format!("127.0.1.{}", part.len());
     let addresses = json!({ "Service": format!("{part}-shop"), "ManualVIPs": [address] });
-    assert_eq!(ask("PUT", "/v1/internal/service-virtual-ip", addresses)["Found"], true);
+    assert_eq!(
+        ask("PUT", "/v1/internal/service-virtual-ip", addresses)["Found"],
+        true
+    );
 
     let mut ca = ask("GET", CA, Value::Null);
     ca["Config"]["RootCertTTL"] = CENTURY.into();
@@ -52,7 +63,12 @@ pub fn write(agent: &Agent, part: &str) {
     ask("PUT", "/v1/operator/certificates/rotate", Value::Null);
 
     let create = |query| {
-        format!("/v1/query/{}", ask("POST", "/v1/query", query)["ID"].as_str().expect("an id"))
+        format!(
+            "/v1/query/{}",
+            ask("POST", "/v1/query", query)["ID"]
+                .as_str()
+                .expect("an id")
+        )
     };
     let draft = json!({ "Name": "draft", "Service": { "Service": "draft" } });
     ask("DELETE", &create(draft.clone()), Value::Null);
@@ -61,9 +77,11 @@ pub fn write(agent: &Agent, part: &str) {
         "Service": { "Service": "absent", "Tags": ["!old"], "OnlyPassing": true, "Near": "_agent",
             "IgnoreCheckIDs": ["other"], "Failover": { "Targets": [{ "Service": "golden" }] } } });
     ask("PUT", &create(draft), query);
-    create(json!({ "Name": format!("{part}-far"), "Service": { "Service": "db", "Connect": true,
+    create(
+        json!({ "Name": format!("{part}-far"), "Service": { "Service": "db", "Connect": true,
         "NodeMeta": { "rack": "a" }, "ServiceMeta": { "v": "2" },
-        "Failover": { "NearestN": 2, "Datacenters": ["dc2"] } } }));
+        "Failover": { "NearestN": 2, "Datacenters": ["dc2"] } } }),
+    );
     create(json!({ "Name": format!("{part}-for-"),
         "Template": { "Type": "name_prefix_match", "Regexp": "-for-(.*)$",
             "RemoveEmptyTags": true },
@@ -87,7 +105,10 @@ pub fn answers(agent: &Agent, parts: [&str; 2]) -> Answers {
             format!("/v1/query/{part}-for-golden/execute"),
         ]);
     }
-    paths.iter().map(|path| (path.clone(), read(agent, path))).collect()
+    paths
+        .iter()
+        .map(|path| (path.clone(), read(agent, path)))
+        .collect()
 }
 
 /// Compares an agent with the answers of an earlier version, and lets the CA sign a certificate.
@@ -99,8 +120,13 @@ pub fn check(agent: &Agent, recorded: &Answers) {
     static CHECKS: AtomicUsize = AtomicUsize::new(0);
     let service = format!("golden-{}", CHECKS.fetch_add(1, Ordering::Relaxed));
     let leaf = read(agent, &format!("/v1/agent/connect/ca/leaf/{service}"));
-    let domain = recorded[ROOTS]["TrustDomain"].as_str().expect("a trust domain");
-    assert_eq!(leaf["ServiceURI"], format!("spiffe://{domain}/ns/default/dc/dc1/svc/{service}"));
+    let domain = recorded[ROOTS]["TrustDomain"]
+        .as_str()
+        .expect("a trust domain");
+    assert_eq!(
+        leaf["ServiceURI"],
+        format!("spiffe://{domain}/ns/default/dc/dc1/svc/{service}")
+    );
     assert_signed(&leaf["CertPEM"], &recorded[ROOTS]["Roots"][0]["RootCert"]);
 }
 
@@ -124,7 +150,10 @@ fn read(agent: &Agent, path: &str) -> Value {
     let mut answer: Value = serde_json::from_str(&body).expect(path);
     // The leader removes a replaced root some days later, so an old sample may lose it at any time.
     if path == ROOTS {
-        answer["Roots"].as_array_mut().expect("roots").retain(|root| root["Active"] == true);
+        answer["Roots"]
+            .as_array_mut()
+            .expect("roots")
+            .retain(|root| root["Active"] == true);
     }
     answer
 }

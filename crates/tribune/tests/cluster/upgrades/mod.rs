@@ -16,7 +16,13 @@ use crate::{server, start, stop, temp_dir};
 
 /// The formats, each with a directory that a program of that format has made. It has a snapshot,
 /// and a log after it. docs/adr/0016-data-formats.md says what a new format needs.
-const FORMATS: &[&str] = &["format-1", "format-2", WITH_TOKENS, WITH_MESH[0], WITH_MESH[1]];
+const FORMATS: &[&str] = &[
+    "format-1",
+    "format-2",
+    WITH_TOKENS,
+    WITH_MESH[0],
+    WITH_MESH[1],
+];
 
 /// Commit 6fa6712a wrote this directory and its backup. They also contain tokens and history.
 const WITH_TOKENS: &str = "format-2-level-8";
@@ -53,15 +59,27 @@ fn a_directory_of_every_format_opens_and_becomes_a_cluster() {
         // New servers would wait ten seconds for their vote. The setting needs a higher level than
         // that of the first format.
         let settings = r#"{"ServerStabilizationTime": "0s"}"#;
-        let configure = || agent.put("/v1/operator/autopilot/configuration", settings).map(drop);
+        let configure = || {
+            agent
+                .put("/v1/operator/autopilot/configuration", settings)
+                .map(drop)
+        };
         wait_until("the level has risen", configure).expect("in time");
         let data = temp_dir();
         let mut others = ["node2", "node3"].map(|name| {
-            let other =
-                server(&data.path().join(name)).arg(format!("-node={name}")).config(PATIENT);
-            other.arg("-bootstrap-expect=0").join(&first).spawn().expect("the agent starts")
+            let other = server(&data.path().join(name))
+                .arg(format!("-node={name}"))
+                .config(PATIENT);
+            other
+                .arg("-bootstrap-expect=0")
+                .join(&first)
+                .spawn()
+                .expect("the agent starts")
         });
-        agent.process.wait_for_log("voters=\"node1, node2, node3\"").expect("all are voters");
+        agent
+            .process
+            .wait_for_log("voters=\"node1, node2, node3\"")
+            .expect("all are voters");
         for other in &mut others {
             // A server can get its vote before it opens its HTTP port.
             other.wait_until_ready().expect("ready");
@@ -104,7 +122,9 @@ fn an_old_backup_restores_its_data_tokens_and_history() {
         let agent = start(&server(data.path()).config(&acl("new-root")));
         let mut restore = crate::program(&["snapshot", "restore", "-token=new-root"]);
         restore.arg(sample(format).with_extension("snap"));
-        let restored = restore.env("CONSUL_HTTP_ADDR", agent.http.to_string()).output();
+        let restored = restore
+            .env("CONSUL_HTTP_ADDR", agent.http.to_string())
+            .output();
         assert!(restored.expect("it runs").status.success(), "{format}");
         check(&agent, format);
         check_tokens_and_history(&agent);
@@ -112,7 +132,9 @@ fn an_old_backup_restores_its_data_tokens_and_history() {
 }
 
 fn sample(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/upgrades").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/cluster/upgrades")
+        .join(name)
 }
 
 fn acl(management: &str) -> String {
@@ -138,17 +160,40 @@ fn check_tokens_and_history(agent: &Agent) {
     for (prefix, secret) in WRITERS {
         let token = read(secret, "/v1/acl/token/self");
         assert_eq!(token["Roles"][0]["Name"], prefix);
-        assert_eq!(send(agent, secret, "GET", "/v1/kv/golden/cas", "").status, 403);
+        assert_eq!(
+            send(agent, secret, "GET", "/v1/kv/golden/cas", "").status,
+            403
+        );
         let limits = read(ROOT, "/v1/kv-limits/").to_string();
-        assert!(limits.contains(&format!(r#""Prefix":"{prefix}/","History":7"#)), "{limits}");
+        assert!(
+            limits.contains(&format!(r#""Prefix":"{prefix}/","History":7"#)),
+            "{limits}"
+        );
 
         let history = read(secret, &format!("/v1/kv/{prefix}/port?history"));
-        let column = |name| history.as_array().into_iter().flatten().map(move |row| &row[name]);
-        assert!(column("Reason").eq(["unused", "moved", "first"].iter()), "{history}");
-        assert!(column("Value").skip(1).eq(["ODE=", "ODA="].iter()), "{history}");
-        assert!(column("Author").all(|author| *author == token["AccessorID"]), "{history}");
+        let column = |name| {
+            history
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(move |row| &row[name])
+        };
+        assert!(
+            column("Reason").eq(["unused", "moved", "first"].iter()),
+            "{history}"
+        );
+        assert!(
+            column("Value").skip(1).eq(["ODE=", "ODA="].iter()),
+            "{history}"
+        );
+        assert!(
+            column("Author").all(|author| *author == token["AccessorID"]),
+            "{history}"
+        );
         let undo = format!("/v1/kv-undo/{prefix}/port?index={}", history[2]["Index"]);
-        send(agent, secret, "PUT", &undo, "").good().expect("an undo");
+        send(agent, secret, "PUT", &undo, "")
+            .good()
+            .expect("an undo");
         assert_eq!(read(secret, &format!("/v1/kv/{prefix}/port?raw")), 80);
     }
 }
@@ -161,16 +206,26 @@ fn write_token_and_history(agent: &Agent, (prefix, secret): (&str, &str)) {
     for (path, body) in [
         ("/v1/acl/policy", json!({ "Name": prefix, "Rules": rules })),
         ("/v1/acl/role", json!({ "Name": prefix, "Policies": link })),
-        ("/v1/acl/token", json!({ "SecretID": secret, "Roles": link })),
-        (&format!("/v1/kv-limits/{prefix}/?history=7&age={CENTURY}"), Value::Null),
+        (
+            "/v1/acl/token",
+            json!({ "SecretID": secret, "Roles": link }),
+        ),
+        (
+            &format!("/v1/kv-limits/{prefix}/?history=7&age={CENTURY}"),
+            Value::Null,
+        ),
     ] {
         manage(agent, "PUT", path, &body.to_string());
     }
-    for (method, reason, value) in
-        [("PUT", "first", "80"), ("PUT", "moved", "81"), ("DELETE", "unused", "")]
-    {
+    for (method, reason, value) in [
+        ("PUT", "first", "80"),
+        ("PUT", "moved", "81"),
+        ("DELETE", "unused", ""),
+    ] {
         let path = format!("/v1/kv/{prefix}/port?reason={reason}");
-        send(agent, secret, method, &path, value).good().expect(&path);
+        send(agent, secret, method, &path, value)
+            .good()
+            .expect(&path);
     }
 }
 
@@ -188,7 +243,11 @@ fn check_local_service(agent: &Agent, format: &str) {
     let checks = agent.get("/v1/agent/checks").expect("the checks");
     let check = &serde_json::from_str::<Value>(&checks).expect("JSON")["service:golden-local"];
     let has_expired = !WITH_MESH.contains(&format) && check["Output"] == "TTL expired";
-    assert_eq!(check["Status"], if has_expired { "critical" } else { "passing" }, "{format}");
+    assert_eq!(
+        check["Status"],
+        if has_expired { "critical" } else { "passing" },
+        "{format}"
+    );
 }
 
 /// The rows of a sample with their indexes, except those that a running agent keeps up to date.
@@ -208,17 +267,30 @@ fn check_first_rows(agent: &Agent, format: &str) {
     let mut client = agent.connect().expect("a connection");
     let mut read = |path| client.send("GET", path, b"").expect("an answer");
     let cas = read("/v1/kv/golden/cas?raw");
-    assert_eq!((cas.status, cas.text().as_str()), (200, "second"), "{format}");
+    assert_eq!(
+        (cas.status, cas.text().as_str()),
+        (200, "second"),
+        "{format}"
+    );
     assert!(cas.index() > 1, "{format}");
     assert_eq!(read("/v1/kv/golden/deleted").status, 404, "{format}");
     for (path, expected) in [
         ("/v1/session/list", "golden-session"),
         ("/v1/kv/golden/txn?raw", "x"),
-        ("/v1/health/service/golden?passing", "\"Weights\":{\"Passing\":7,\"Warning\":2}"),
+        (
+            "/v1/health/service/golden?passing",
+            "\"Weights\":{\"Passing\":7,\"Warning\":2}",
+        ),
         ("/v1/health/checks/golden", "\"Name\":\"c\""),
         ("/v1/catalog/service/golden", "\"ServicePort\":4321"),
-        ("/v1/catalog/service/golden", "\"ServiceSocketPath\":\"/golden\""),
-        ("/v1/catalog/service/late", "\"ServiceWeights\":{\"Passing\":3,\"Warning\":1}"),
+        (
+            "/v1/catalog/service/golden",
+            "\"ServiceSocketPath\":\"/golden\"",
+        ),
+        (
+            "/v1/catalog/service/late",
+            "\"ServiceWeights\":{\"Passing\":3,\"Warning\":1}",
+        ),
     ] {
         let found = read(path).text();
         assert!(found.contains(expected), "{format}: {found}");
@@ -237,7 +309,10 @@ fn a_golden_directory_is_made() {
     let last_early = manage(&agent, "GET", "/v1/kv/golden/cas", "").index();
     wait_until("a snapshot", || {
         manage(&agent, "PUT", "/v1/kv/golden/filler", &"x".repeat(200));
-        ensure!(snapshot_index(data.path()) >= last_early, "it lacks some of the early part");
+        ensure!(
+            snapshot_index(data.path()) >= last_early,
+            "it lacks some of the early part"
+        );
         Ok(())
     })
     .expect("in time");
@@ -249,13 +324,22 @@ fn a_golden_directory_is_made() {
     check_first_rows(&agent, "the new directory");
     let answers = mesh::answers(&agent, WRITERS.map(|(part, _)| part));
     mesh::check(&agent, &answers);
-    let lines = answers.iter().map(|(path, body)| format!("{}: {body}", json!(path)));
+    let lines = answers
+        .iter()
+        .map(|(path, body)| format!("{}: {body}", json!(path)));
     let text = format!("{{\n{}\n}}\n", Vec::from_iter(lines).join(",\n"));
     std::fs::write(target.with_extension("json"), text).expect("written");
-    let save = format!("snapshot save -token={ROOT} {}", target.with_extension("snap").display());
+    let save = format!(
+        "snapshot save -token={ROOT} {}",
+        target.with_extension("snap").display()
+    );
     output(&agent, &save).expect("a backup");
     stop(agent);
-    assert_eq!(snapshot_index(data.path()), snapshot, "the late part is only in the log");
+    assert_eq!(
+        snapshot_index(data.path()),
+        snapshot,
+        "the late part is only in the log"
+    );
     copy_tree(data.path(), &target);
     for without_data in ["lock", "log/ballast"] {
         std::fs::remove_file(target.join(without_data)).expect(without_data);
@@ -270,10 +354,20 @@ fn write_early_part(agent: &Agent) {
          "Weights": {"Passing": 7, "Warning": 2}},
         "Check": {"Name": "c", "ServiceID": "golden", "Status": "passing"}}"#;
     manage(agent, "PUT", "/v1/catalog/register", service);
-    manage(agent, "PUT", "/v1/session/create", r#"{"Name": "golden-session"}"#);
+    manage(
+        agent,
+        "PUT",
+        "/v1/session/create",
+        r#"{"Name": "golden-session"}"#,
+    );
     let local = json!({ "Name": "golden-local", "Port": 4322,
         "Check": { "TTL": CENTURY, "Status": "passing" } });
-    manage(agent, "PUT", "/v1/agent/service/register", &local.to_string());
+    manage(
+        agent,
+        "PUT",
+        "/v1/agent/service/register",
+        &local.to_string(),
+    );
     mesh::write(agent, WRITERS[0].0);
     manage(agent, "PUT", "/v1/kv/golden/deleted", "");
     manage(agent, "PUT", "/v1/kv/golden/cas?cas=0", "first");
@@ -293,12 +387,17 @@ fn write_late_part(agent: &Agent) {
 
 /// The index of the newest snapshot, from its name `snap-INDEX-TERM`; 0 without one.
 pub fn snapshot_index(data: &Path) -> u64 {
-    let names = std::fs::read_dir(data.join("log")).expect("the log").flatten();
+    let names = std::fs::read_dir(data.join("log"))
+        .expect("the log")
+        .flatten();
     let index = |name: &str| {
         let (index, term) = name.strip_prefix("snap-")?.split_once('-')?;
         term.parse::<u64>().and(index.parse()).ok()
     };
-    names.filter_map(|file| index(file.file_name().to_str()?)).max().unwrap_or(0)
+    names
+        .filter_map(|file| index(file.file_name().to_str()?))
+        .max()
+        .unwrap_or(0)
 }
 
 pub fn copy_tree(from: &Path, to: &Path) {

@@ -69,7 +69,9 @@ fn assert_replays(directory: &Path) {
     let with_snapshot = read(&disk);
     let id = boot::writer(&with_snapshot).expect("the log of a single server");
     let (meta, reader) = with_snapshot.snapshot.expect("a snapshot");
-    let expected = boot::load_snapshot(&disk, &meta, reader).expect("its state").store;
+    let expected = boot::load_snapshot(&disk, &meta, reader)
+        .expect("its state")
+        .store;
 
     for file in std::fs::read_dir(copy.path()).expect("the copy").flatten() {
         if file.file_name().to_string_lossy().starts_with("snap-") {
@@ -79,15 +81,31 @@ fn assert_replays(directory: &Path) {
     let mut log = read(&disk);
     log.entries.retain(|entry| entry.index <= meta.index);
     log.hard_state.commit = meta.index;
-    let config = ReplicaConfig { id, voters: vec![id], ..ReplicaConfig::default() };
+    let config = ReplicaConfig {
+        id,
+        voters: vec![id],
+        ..ReplicaConfig::default()
+    };
     let replica = boot::boot(&disk, log, config, Duration::ZERO).expect("a replica");
 
-    assert_eq!(replica.view().at(), expected.at(), "{}", directory.display());
-    assert_eq!(replica.view().chain(), expected.chain(), "{}", directory.display());
+    assert_eq!(
+        replica.view().at(),
+        expected.at(),
+        "{}",
+        directory.display()
+    );
+    assert_eq!(
+        replica.view().chain(),
+        expected.chain(),
+        "{}",
+        directory.display()
+    );
 }
 
 fn read(disk: &FileDisk) -> RecoveredLog {
-    read_log(disk, &WalOptions::default()).expect("an intact log").expect("a log")
+    read_log(disk, &WalOptions::default())
+        .expect("an intact log")
+        .expect("a log")
 }
 
 /// Changes a node with two instances in every way, with several changes in one entry.
@@ -104,15 +122,22 @@ fn write_catalog(agent: &Agent) {
             { "CheckID": "http", "ServiceID": "web", "Status": status }])
     };
     register(json!({ "Service": { "Service": "web", "Tags": ["v1"] } }));
-    register(json!({ "Service": { "Kind": "connect-proxy", "Service": "web-proxy", "Port": 21000,
-        "Proxy": { "DestinationServiceName": "web", "DestinationServiceID": "web" } } }));
+    register(
+        json!({ "Service": { "Kind": "connect-proxy", "Service": "web-proxy", "Port": 21000,
+        "Proxy": { "DestinationServiceName": "web", "DestinationServiceID": "web" } } }),
+    );
     register(json!({ "Checks": checks("passing") }));
     register(json!({ "Address": "127.0.0.3", "Checks": checks("warning") }));
     register(json!({ "NodeMeta": { "rack": "a" }, "Service": { "ID": "web", "Service": "shop" } }));
 
     let session = json!({ "Node": "busy", "NodeChecks": ["disk"], "Behavior": "delete" });
     let session = create_session(agent, &session);
-    manage(agent, "PUT", &format!("/v1/kv/busy/lock?acquire={session}"), "");
+    manage(
+        agent,
+        "PUT",
+        &format!("/v1/kv/busy/lock?acquire={session}"),
+        "",
+    );
     register(json!({ "Checks": checks("critical") }));
     for removed in [
         json!({ "Node": "busy", "CheckID": "load" }),
@@ -146,7 +171,10 @@ fn write_locks_and_transactions(agent: &Agent) {
     let accepted = json!([set, check("one"), check("two"), delete_tree]);
     manage(agent, "PUT", "/v1/txn", &accepted.to_string());
     let refused = json!([set, { "KV": { "Verb": "check-not-exists", "Key": "job" } }]);
-    assert_eq!(send(agent, ROOT, "PUT", "/v1/txn", &refused.to_string()).status, 409);
+    assert_eq!(
+        send(agent, ROOT, "PUT", "/v1/txn", &refused.to_string()).status,
+        409
+    );
 }
 
 fn write_pushes_and_a_restore(agent: &Agent) {

@@ -22,7 +22,10 @@ fn verified_by(key: Option<PublicKey>) -> Option<String> {
         let (message, signature) = token.as_str().unwrap().rsplit_once('.').unwrap();
         let signature = decode(signature).unwrap();
         if key.has_signed(algorithm, message, &signature) {
-            assert!(!key.has_signed(algorithm, "another message", &signature), "{algorithm}");
+            assert!(
+                !key.has_signed(algorithm, "another message", &signature),
+                "{algorithm}"
+            );
             algorithms.push(algorithm.as_str());
         }
     }
@@ -44,7 +47,11 @@ fn each_key_verifies_only_the_algorithms_of_its_kind() {
         let from_pem = PublicKey::from_pem(keys[name]["pem"].as_str().unwrap());
         assert_eq!(verified_by(from_pem).as_deref(), expected, "{name} as PEM");
         let from_jwk = PublicKey::from_jwk(&keys[name]["jwk"]);
-        assert_eq!(verified_by(from_jwk).as_deref(), expected, "{name} as a JWK");
+        assert_eq!(
+            verified_by(from_jwk).as_deref(),
+            expected,
+            "{name} as a JWK"
+        );
     }
 }
 
@@ -55,11 +62,23 @@ fn a_pem_string_has_one_public_key_or_one_certificate() {
     for (case, text, expected) in [
         ("a certificate", CA.to_owned(), true),
         ("a byte-order mark", format!("\u{feff}{pem}"), true),
-        ("the line breaks of Windows", pem.replace('\n', "\r\n"), true),
+        (
+            "the line breaks of Windows",
+            pem.replace('\n', "\r\n"),
+            true,
+        ),
         ("two keys", format!("{pem}{pem}"), false),
         ("a certificate and a key", format!("{CA}{pem}"), false),
-        ("the label of a private key", pem.replace("PUBLIC", "PRIVATE"), false),
-        ("a certificate with a key's label", CA.replace("CERTIFICATE", "PUBLIC KEY"), false),
+        (
+            "the label of a private key",
+            pem.replace("PUBLIC", "PRIVATE"),
+            false,
+        ),
+        (
+            "a certificate with a key's label",
+            CA.replace("CERTIFICATE", "PUBLIC KEY"),
+            false,
+        ),
         ("a shared secret", "secret".to_owned(), false),
     ] {
         assert_eq!(PublicKey::from_pem(&text).is_some(), expected, "{case}");
@@ -70,13 +89,38 @@ fn a_pem_string_has_one_public_key_or_one_certificate() {
 fn a_jwk_must_be_a_complete_public_key_for_signatures() {
     let keys = keys();
     for (case, name, changes, expected) in [
-        ("for signatures", "P-256", json!({ "use": "sig", "kid": "1", "alg": "ES256" }), true),
+        (
+            "for signatures",
+            "P-256",
+            json!({ "use": "sig", "kid": "1", "alg": "ES256" }),
+            true,
+        ),
         ("for encryption", "P-256", json!({ "use": "enc" }), false),
-        ("a shared secret", "P-256", json!({ "kty": "oct", "k": "c2VjcmV0" }), false),
+        (
+            "a shared secret",
+            "P-256",
+            json!({ "kty": "oct", "k": "c2VjcmV0" }),
+            false,
+        ),
         ("no type", "P-256", json!({ "kty": null }), false),
-        ("another curve of 256 bits", "P-256", json!({ "crv": "secp256k1" }), false),
-        ("a curve for key agreement", "Ed25519", json!({ "crv": "X25519" }), false),
-        ("a number that is not base64", "Ed25519", json!({ "x": "*" }), false),
+        (
+            "another curve of 256 bits",
+            "P-256",
+            json!({ "crv": "secp256k1" }),
+            false,
+        ),
+        (
+            "a curve for key agreement",
+            "Ed25519",
+            json!({ "crv": "X25519" }),
+            false,
+        ),
+        (
+            "a number that is not base64",
+            "Ed25519",
+            json!({ "x": "*" }),
+            false,
+        ),
         ("no modulus", "RSA 2048", json!({ "n": null }), false),
     ] {
         let key = changed(keys[name]["jwk"].clone(), &changes);

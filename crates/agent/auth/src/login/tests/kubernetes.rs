@@ -34,18 +34,56 @@ fn kubernetes_must_vouch_for_a_service_account() {
         assert_outcome(case, log_in(&api, ""), expected);
     };
     let valid = |username: &str| review(json!(true), username);
-    let (refused, no_account) = (Err("does not accept the token"), Err("not that of a service"));
+    let (refused, no_account) = (
+        Err("does not accept the token"),
+        Err("not that of a service"),
+    );
     check("a service account", 201, valid(WEB_ACCOUNT), WEB);
-    check("not authenticated", 201, review(json!(false), WEB_ACCOUNT), refused);
+    check(
+        "not authenticated",
+        201,
+        review(json!(false), WEB_ACCOUNT),
+        refused,
+    );
     check("no verdict", 201, review(Value::Null, WEB_ACCOUNT), refused);
-    check("a verdict that is a string", 201, review(json!("true"), WEB_ACCOUNT), refused);
-    check("a reviewer without permission", 403, valid(WEB_ACCOUNT), Err("it answers 403"));
+    check(
+        "a verdict that is a string",
+        201,
+        review(json!("true"), WEB_ACCOUNT),
+        refused,
+    );
+    check(
+        "a reviewer without permission",
+        403,
+        valid(WEB_ACCOUNT),
+        Err("it answers 403"),
+    );
     check("a person", 201, valid("ann"), no_account);
     check("a node", 201, valid("system:node:shop:web"), no_account);
-    check("no name", 201, valid("system:serviceaccount:shop"), no_account);
-    check("a further colon", 201, valid("system:serviceaccount:shop:web:a"), no_account);
-    check("a path as the name", 201, valid("system:serviceaccount:shop:a/../web"), no_account);
-    check("a deleted account", 201, valid("system:serviceaccount:shop:db"), Err("it answers 404"));
+    check(
+        "no name",
+        201,
+        valid("system:serviceaccount:shop"),
+        no_account,
+    );
+    check(
+        "a further colon",
+        201,
+        valid("system:serviceaccount:shop:web:a"),
+        no_account,
+    );
+    check(
+        "a path as the name",
+        201,
+        valid("system:serviceaccount:shop:a/../web"),
+        no_account,
+    );
+    check(
+        "a deleted account",
+        201,
+        valid("system:serviceaccount:shop:db"),
+        Err("it answers 404"),
+    );
 }
 
 #[test]
@@ -54,14 +92,38 @@ fn a_rule_sees_the_namespace_the_name_and_the_uid() {
     api.serve(REVIEW_PATH, 201, &review(json!(true), WEB_ACCOUNT));
     for (case, annotation, selector, expected) in [
         ("its namespace", "", "serviceaccount.namespace == shop", WEB),
-        ("another namespace", "", "serviceaccount.namespace == default", DENIED),
+        (
+            "another namespace",
+            "",
+            "serviceaccount.namespace == default",
+            DENIED,
+        ),
         ("its uid", "", "serviceaccount.uid == u1", WEB),
-        ("an annotation replaces the name", "cart", "", Ok("service cart")),
-        ("also in selectors", "cart", "serviceaccount.name == web", DENIED),
-        ("an annotation that is not a name", "*", "", Err("does not produce a valid name")),
+        (
+            "an annotation replaces the name",
+            "cart",
+            "",
+            Ok("service cart"),
+        ),
+        (
+            "also in selectors",
+            "cart",
+            "serviceaccount.name == web",
+            DENIED,
+        ),
+        (
+            "an annotation that is not a name",
+            "*",
+            "",
+            Err("does not produce a valid name"),
+        ),
     ] {
         let annotations = json!({ "consul.hashicorp.com/service-name": annotation });
-        api.serve(ACCOUNT_PATH, 200, &json!({ "metadata": { "annotations": annotations } }));
+        api.serve(
+            ACCOUNT_PATH,
+            200,
+            &json!({ "metadata": { "annotations": annotations } }),
+        );
         assert_outcome(case, log_in(&api, selector), expected);
     }
 }
@@ -71,6 +133,12 @@ fn the_reviewer_asks_about_the_token_of_the_pod() {
     let api = Provider::start();
     assert!(log_in(&api, "").is_err());
     let request = api.take_requests().concat();
-    assert!(request.contains("authorization: Bearer reviewer\r\n"), "{request}");
-    assert!(request.contains(r#""spec":{"token":"of-the-pod"}"#), "{request}");
+    assert!(
+        request.contains("authorization: Bearer reviewer\r\n"),
+        "{request}"
+    );
+    assert!(
+        request.contains(r#""spec":{"token":"of-the-pod"}"#),
+        "{request}"
+    );
 }

@@ -39,7 +39,10 @@ struct Server {
 
 impl Server {
     fn new(method: MethodDetails, rules: &[BindingDetails]) -> Server {
-        let server = Server { cluster: MemoryCluster::new(), logins: Logins::new("dc1") };
+        let server = Server {
+            cluster: MemoryCluster::new(),
+            logins: Logins::new("dc1"),
+        };
         server.store(method_row(METHOD, method));
         for rule in rules {
             server.store(AclRow::new(&new_id(), Details::BindingRule(rule.clone())));
@@ -53,7 +56,11 @@ impl Server {
     }
 
     fn send(&self, method: &str, step: LoginStep) -> LoginOutcome {
-        let login = Login { method: method.to_owned(), meta: BTreeMap::new(), step };
+        let login = Login {
+            method: method.to_owned(),
+            meta: BTreeMap::new(),
+            step,
+        };
         block_on(self.logins.login(&self.cluster, login)).unwrap()
     }
 
@@ -81,8 +88,16 @@ fn describe_grant(grant: &Grant) -> String {
         Grant::Link { kind, name, .. } => format!("{} {name}", kind.noun()),
         Grant::Service { name, .. } => format!("service {name}"),
         Grant::Node { name, datacenter } => format!("node {name} in {datacenter}"),
-        Grant::Template { template, name: Some(name), .. } => format!("{template} for {name}"),
-        Grant::Template { template, name: None, .. } => template.clone(),
+        Grant::Template {
+            template,
+            name: Some(name),
+            ..
+        } => format!("{template} for {name}"),
+        Grant::Template {
+            template,
+            name: None,
+            ..
+        } => template.clone(),
     }
 }
 
@@ -117,11 +132,17 @@ fn method_of(kind: &str, config: &Value) -> MethodDetails {
 
 /// Has the key of the trusted issuer.
 fn jwt_method() -> MethodDetails {
-    method_of("jwt", &json!({ "JWTValidationPubKeys": [Issuer::trusted().pem()] }))
+    method_of(
+        "jwt",
+        &json!({ "JWTValidationPubKeys": [Issuer::trusted().pem()] }),
+    )
 }
 
 fn method_row(name: &str, method: MethodDetails) -> AclRow {
-    AclRow { name: name.to_owned(), ..AclRow::new(name, Details::Method(method)) }
+    AclRow {
+        name: name.to_owned(),
+        ..AclRow::new(name, Details::Method(method))
+    }
 }
 
 fn rule(selector: &str, bind_type: &str, bind_name: &str) -> BindingDetails {

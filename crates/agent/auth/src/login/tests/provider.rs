@@ -42,13 +42,24 @@ impl Issuer {
     /// A JWT with these claims. Unless they have `exp`, it is valid for decades.
     pub fn sign(&self, claims: &Value) -> String {
         let mut claims = claims.clone();
-        claims.as_object_mut().unwrap().entry("exp").or_insert(json!(FAR_FUTURE_S));
+        claims
+            .as_object_mut()
+            .unwrap()
+            .entry("exp")
+            .or_insert(json!(FAR_FUTURE_S));
         self.sign_parts(r#"{"alg":"EdDSA"}"#, &claims.to_string())
     }
 
     pub fn sign_parts(&self, header: &str, payload: &str) -> String {
-        let message = format!("{}.{}", base64url(header.as_bytes()), base64url(payload.as_bytes()));
-        format!("{message}.{}", base64url(self.0.sign(message.as_bytes()).as_ref()))
+        let message = format!(
+            "{}.{}",
+            base64url(header.as_bytes()),
+            base64url(payload.as_bytes())
+        );
+        format!(
+            "{message}.{}",
+            base64url(self.0.sign(message.as_bytes()).as_ref())
+        )
     }
 }
 
@@ -78,7 +89,10 @@ impl Provider {
     }
 
     pub fn serve(&self, path: &str, status: u16, body: &Value) {
-        self.pages.lock().unwrap().insert(path.to_owned(), (status, body.to_string()));
+        self.pages
+            .lock()
+            .unwrap()
+            .insert(path.to_owned(), (status, body.to_string()));
     }
 
     /// The requests since the last call, each with its head and its body.
@@ -101,7 +115,9 @@ impl Provider {
     fn answer(&self, stream: TcpStream) -> io::Result<()> {
         let (mut stream, mut request) = (BufReader::new(stream), String::new());
         while stream.read_line(&mut request)? > "\r\n".len() {}
-        let length = request.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let length = request
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: "));
         let length: u64 = length.map_or(0, |digits| digits.parse().unwrap());
         stream.by_ref().take(length).read_to_string(&mut request)?;
 

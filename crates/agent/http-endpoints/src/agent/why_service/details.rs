@@ -71,16 +71,25 @@ impl DetailedWhy {
     /// `rows` has the row of each instance, in the same order. `endpoints` are those in the mesh.
     pub fn new(why: Why, rows: &[&Instance], endpoints: &[Instance]) -> DetailedWhy {
         let nodes: HashSet<_> = rows.iter().map(|row| &row.node.node).collect();
-        let nearby = endpoints.iter().filter(|endpoint| nodes.contains(&endpoint.node.node));
+        let nearby = endpoints
+            .iter()
+            .filter(|endpoint| nodes.contains(&endpoint.node.node));
         let sidecars = Sidecars::new(nearby.map(|endpoint| (&*endpoint.service, endpoint)))
             .keep_lowest_by(|sidecar| instance_health(sidecar));
         let detailed = |(why, row): (WhyInstance, &&Instance)| {
             let place = locality(&row.node, &row.service).unwrap_or_default();
-            let worst = sidecars.of(&row.service).min_by_key(|sidecar| instance_health(sidecar));
+            let worst = sidecars
+                .of(&row.service)
+                .min_by_key(|sidecar| instance_health(sidecar));
             DetailedInstance {
                 why,
                 kind: row.service.kind.to_string(),
-                meta: row.service.meta.as_ref().map(Into::into).unwrap_or_default(),
+                meta: row
+                    .service
+                    .meta
+                    .as_ref()
+                    .map(Into::into)
+                    .unwrap_or_default(),
                 weights: row.service.weights,
                 region: place.region,
                 zone: place.zone,
@@ -106,11 +115,20 @@ impl ShownSidecar {
     fn new(sidecar: &Instance) -> ShownSidecar {
         let mut sidecar = sidecar.clone();
         sidecar.checks.retain(|check| !is_alias(check));
-        let failing = sidecar.checks.iter().filter(|check| check.status != CheckStatus::Passing);
+        let failing = sidecar
+            .checks
+            .iter()
+            .filter(|check| check.status != CheckStatus::Passing);
         let worst = failing.min_by_key(|check| check.status != CheckStatus::Critical);
         let output = worst.map(|check| {
-            let text: &str = if check.output.is_empty() { &check.notes } else { &check.output };
-            text.split_at(text.floor_char_boundary(OUTPUT_BYTES_MAX)).0.to_owned()
+            let text: &str = if check.output.is_empty() {
+                &check.notes
+            } else {
+                &check.output
+            };
+            text.split_at(text.floor_char_boundary(OUTPUT_BYTES_MAX))
+                .0
+                .to_owned()
         });
         ShownSidecar {
             id: sidecar.service.id.to_string(),
@@ -125,5 +143,7 @@ impl ShownSidecar {
 /// The memory that the metadata of an instance takes in the response, and on its way there.
 pub(super) fn bytes(instance: &Instance) -> usize {
     let pairs = instance.service.meta.iter().flat_map(|meta| meta.iter());
-    pairs.map(|(key, value)| 2 * (key.len() + value.len())).sum()
+    pairs
+        .map(|(key, value)| 2 * (key.len() + value.len()))
+        .sum()
 }

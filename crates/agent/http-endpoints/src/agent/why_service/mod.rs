@@ -44,32 +44,51 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.name_or(messages::MISSING_SERVICE_NAME)?;
     let own_node = &api.config.node.name;
     if call.rest.is_empty() {
-        access::rights(&api, &call.caller).await?.require(Resource::Service.read(&name))?;
+        access::rights(&api, &call.caller)
+            .await?
+            .require(Resource::Service.read(&name))?;
     }
-    let tags: Vec<String> = tags_of(&call)?.into_iter().filter(|tag| !tag.is_empty()).collect();
+    let tags: Vec<String> = tags_of(&call)?
+        .into_iter()
+        .filter(|tag| !tag.is_empty())
+        .collect();
     let folds = call.params.has("fold");
-    let ServiceRows { all, endpoints, meta } = read(&api, &name, folds, &options).await?;
+    let ServiceRows {
+        all,
+        endpoints,
+        meta,
+    } = read(&api, &name, folds, &options).await?;
     let sidecars_unknown = folds && endpoints.is_none();
     let endpoints = endpoints.as_deref().map_or(&[][..], Vec::as_slice);
     let (found, total) = select(&all, endpoints, &call.params)?;
     // Each instance repeats the checks of its node.
     let checks = found.iter().flat_map(|entry| &entry.checks);
     let bytes = checks.map(|row| check_bytes(&row.output, &row.notes));
-    let bytes = bytes.chain(found.iter().map(|entry| details::bytes(entry))).sum();
+    let bytes = bytes
+        .chain(found.iter().map(|entry| details::bytes(entry)))
+        .sum();
     let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
     let dns_only_passing = api.config.dns.only_passing;
-    let mut instances: Vec<WhyInstance> =
-        found.iter().map(|entry| instance(entry, &tags, dns_only_passing)).collect();
+    let mut instances: Vec<WhyInstance> = found
+        .iter()
+        .map(|entry| instance(entry, &tags, dns_only_passing))
+        .collect();
     apply_panic_threshold(&all, &tags, dns_only_passing, &mut instances);
     if api.config.dns.prefers_zone && !api.membership.is_remote {
         add_zones(&api, &all, &tags, found.iter().copied().zip(&mut instances));
     }
     // The permissions may have changed during a wait.
     let rights = access::rights(&api, &call.caller).await?;
-    let local = api.local.as_ref().filter(|_| rights.allows(Resource::Node.read(own_node)));
+    let local = api
+        .local
+        .as_ref()
+        .filter(|_| rights.allows(Resource::Node.read(own_node)));
     let mut unsynced_rows = Vec::new();
     if let Some(local) = local {
-        if ["offset", "node", "service-id"].iter().all(|name| !call.params.has(name)) {
+        if ["offset", "node", "service-id"]
+            .iter()
+            .all(|name| !call.params.has(name))
+        {
             unsynced_rows = unsynced(&api, local, &rights, &name, &all);
             instances.extend(unsynced_rows.iter().map(unsynced_instance));
         }
@@ -79,8 +98,14 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         add_names(&name, instance);
     }
     let known = !instances.is_empty() || !all.is_empty();
-    let nearest = if known { Vec::new() } else { nearest(&api, &name, &options).await? };
-    let removed = local.filter(|_| !known).and_then(|local| removal(local, &rights, &name));
+    let nearest = if known {
+        Vec::new()
+    } else {
+        nearest(&api, &name, &options).await?
+    };
+    let removed = local
+        .filter(|_| !known)
+        .and_then(|local| removal(local, &rights, &name));
     let mut balancers = api.monitoring.load_balancers.status();
     balancers.retain(|balanced| {
         rights.allows(Resource::Agent.read(own_node))
@@ -94,14 +119,28 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .for_each(|it| it.instances.retain(|it| ids.contains(&(&it.node, &it.id))));
     }
     let (service, total) = (name, total.map(|total| total.max(instances.len())));
-    let why =
-        Why { service, known, nearest, removed, dns_only_passing, instances, total, balancers };
+    let why = Why {
+        service,
+        known,
+        nearest,
+        removed,
+        dns_only_passing,
+        instances,
+        total,
+        balancers,
+    };
     let rows = Vec::from_iter(found.into_iter().chain(&unsynced_rows));
     let mut why = DetailedWhy::new(why, &rows, endpoints);
     why.sidecars_unknown = sidecars_unknown;
-    let meta = Meta { effective: Some(options.read.consistency), ..meta };
+    let meta = Meta {
+        effective: Some(options.read.consistency),
+        ..meta
+    };
     let reply = Reply::json(&why, api.layout(&call.params));
-    Ok(meta.put(Reply { reservation, ..reply }))
+    Ok(meta.put(Reply {
+        reservation,
+        ..reply
+    }))
 }
 
 struct ServiceRows {
@@ -119,14 +158,30 @@ async fn read(
     options: &Options,
 ) -> Result<ServiceRows, HttpError> {
     let of = |connect| {
-        query::instances(ServiceRead { service: name.into(), connect, ..ServiceRead::default() })
+        query::instances(ServiceRead {
+            service: name.into(),
+            connect,
+            ..ServiceRead::default()
+        })
     };
     if folds && (api.membership.is_remote || api.cluster.contact().known_leader) {
-        let Both { first, second, meta } = read_both(api, of(false), of(true), options).await?;
-        return Ok(ServiceRows { all: first, endpoints: Some(second), meta });
+        let Both {
+            first,
+            second,
+            meta,
+        } = read_both(api, of(false), of(true), options).await?;
+        return Ok(ServiceRows {
+            all: first,
+            endpoints: Some(second),
+            meta,
+        });
     }
     let all = api.read(of(false), options).await?;
-    Ok(ServiceRows { meta: api.meta(all.shared(), options), all, endpoints: None })
+    Ok(ServiceRows {
+        meta: api.meta(all.shared(), options),
+        all,
+        endpoints: None,
+    })
 }
 
 /// The instances that the parameters select. With `limit`, a page of them, the worst first, and
@@ -137,37 +192,62 @@ fn select<'a>(
     params: &Params,
 ) -> Result<(Vec<&'a Instance>, Option<usize>), HttpError> {
     let is_wanted = |it: &&Instance| {
-        params.find("node").is_none_or(|name| name.eq_ignore_ascii_case(it.node.node.as_str()))
-            && params.find("service-id").is_none_or(|id| id == it.service.id.as_str())
+        params
+            .find("node")
+            .is_none_or(|name| name.eq_ignore_ascii_case(it.node.node.as_str()))
+            && params
+                .find("service-id")
+                .is_none_or(|id| id == it.service.id.as_str())
     };
     let mut found: Vec<&Instance> = all.iter().filter(is_wanted).collect();
-    let (offset, Some(limit)) = page_range(params)? else { return Ok((found, None)) };
+    let (offset, Some(limit)) = page_range(params)? else {
+        return Ok((found, None));
+    };
     let health = FoldedHealth::new(endpoints);
     found.order_by_cached_key(|instance| health.of(instance));
     let total = found.len();
-    Ok((found.into_iter().skip(offset).take(limit).collect(), Some(total)))
+    Ok((
+        found.into_iter().skip(offset).take(limit).collect(),
+        Some(total),
+    ))
 }
 
 fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInstance {
     let outcome = |consumer: Consumer| {
         let reasons = consumer.exclusion_reasons(instance, tags);
-        WhyEligibility { r#in: reasons.is_empty(), reasons, notes: Vec::new() }
+        WhyEligibility {
+            r#in: reasons.is_empty(),
+            reasons,
+            notes: Vec::new(),
+        }
     };
     let (node, service) = (&instance.node, &instance.service);
     let mut dns = outcome(Consumer::Dns { only_passing });
     if let Some(text) = panic_threshold(service).filter(|text| percentage(text).is_none()) {
-        dns.notes
-            .push(format!("its {PANIC_THRESHOLD} {text:?} is not a whole number from 0 to 100"));
+        dns.notes.push(format!(
+            "its {PANIC_THRESHOLD} {text:?} is not a whole number from 0 to 100"
+        ));
     }
-    let address: &str = if service.address.is_empty() { &node.address } else { &service.address };
-    let all_pass = instance.checks.iter().all(|check| check.status == CheckStatus::Passing);
+    let address: &str = if service.address.is_empty() {
+        &node.address
+    } else {
+        &service.address
+    };
+    let all_pass = instance
+        .checks
+        .iter()
+        .all(|check| check.status == CheckStatus::Passing);
     WhyInstance {
         node: node.node.to_string(),
         id: service.id.to_string(),
         address: address.to_owned(),
         port: service.port,
         tags: service.tags.as_deref().unwrap_or_default().to_vec(),
-        weight: if all_pass { service.weights.passing } else { service.weights.warning },
+        weight: if all_pass {
+            service.weights.passing
+        } else {
+            service.weights.warning
+        },
         passing: outcome(Consumer::Passing),
         dns,
         checks: instance.checks.iter().map(|row| check(row)).collect(),
@@ -181,14 +261,23 @@ fn apply_panic_threshold(
     only_passing: bool,
     shown: &mut [WhyInstance],
 ) {
-    let tagged = all.iter().filter(|it| tags.iter().all(|tag| has_tag(&it.service, tag)));
-    let Some(failure) = Consumer::Dns { only_passing }.mass_failure(tagged) else { return };
-    let is_check =
-        |reason: &Reason| matches!(reason, Reason::NodeCheck { .. } | Reason::ServiceCheck { .. });
+    let tagged = all
+        .iter()
+        .filter(|it| tags.iter().all(|tag| has_tag(&it.service, tag)));
+    let Some(failure) = Consumer::Dns { only_passing }.mass_failure(tagged) else {
+        return;
+    };
+    let is_check = |reason: &Reason| {
+        matches!(
+            reason,
+            Reason::NodeCheck { .. } | Reason::ServiceCheck { .. }
+        )
+    };
     for WhyInstance { dns, .. } in shown {
         if !dns.r#in && dns.reasons.iter().all(is_check) {
             (dns.r#in, dns.reasons) = (true, Vec::new());
-            dns.notes.push(format!("only because its checks are ignored: {failure}"));
+            dns.notes
+                .push(format!("only because its checks are ignored: {failure}"));
         }
     }
 }
@@ -200,17 +289,28 @@ fn add_zones<'a>(
     tags: &[String],
     shown: impl Iterator<Item = (&'a Instance, &'a mut WhyInstance)>,
 ) {
-    let consumer = Consumer::Dns { only_passing: api.config.dns.only_passing };
-    let tagged = all.iter().filter(|entry| tags.iter().all(|tag| has_tag(&entry.service, tag)));
+    let consumer = Consumer::Dns {
+        only_passing: api.config.dns.only_passing,
+    };
+    let tagged = all
+        .iter()
+        .filter(|entry| tags.iter().all(|tag| has_tag(&entry.service, tag)));
     // DNS ignores zones while it ignores checks.
     if consumer.mass_failure(tagged).is_some() {
         return;
     }
     let own = &api.config.node;
-    let here = Locality { region: own.region.clone(), zone: own.zone.clone() };
+    let here = Locality {
+        region: own.region.clone(),
+        zone: own.zone.clone(),
+    };
     let distance = |entry: &Instance| zone_distance(&entry.node, &entry.service, &here);
-    let live = all.iter().filter(|entry| consumer.exclusion_reasons(entry, tags).is_empty());
-    let Some(nearest) = live.map(distance).min() else { return };
+    let live = all
+        .iter()
+        .filter(|entry| consumer.exclusion_reasons(entry, tags).is_empty());
+    let Some(nearest) = live.map(distance).min() else {
+        return;
+    };
     for (entry, WhyInstance { dns, .. }) in shown {
         if dns.r#in && distance(entry) > nearest {
             dns.notes.push(format!(
@@ -239,10 +339,16 @@ fn unsynced(
     name: &str,
     in_catalog: &[Instance],
 ) -> Vec<Instance> {
-    let node = NodeRow { node: api.config.node.name.as_str().into(), ..NodeRow::default() };
+    let node = NodeRow {
+        node: api.config.node.name.as_str().into(),
+        ..NodeRow::default()
+    };
     let is_own = |found: &Instance| found.node.node.folded() == node.node.folded();
-    let synced_ids: HashSet<_> =
-        in_catalog.iter().filter(|found| is_own(found)).map(|found| &found.service.id).collect();
+    let synced_ids: HashSet<_> = in_catalog
+        .iter()
+        .filter(|found| is_own(found))
+        .map(|found| &found.service.id)
+        .collect();
     let local_checks = local.checks_by_service();
     let mut instances = Vec::new();
     let mut services = local.services_where(|row| row.service.as_str().eq_ignore_ascii_case(name));
@@ -252,15 +358,27 @@ fn unsynced(
             continue;
         }
         let checks = local_checks.concerning(service.id.as_str()).into();
-        instances.push(Instance { node: node.clone().into(), service, checks });
+        instances.push(Instance {
+            node: node.clone().into(),
+            service,
+            checks,
+        });
     }
     instances
 }
 
 fn unsynced_instance(row: &Instance) -> WhyInstance {
-    let out = WhyEligibility { reasons: vec![Reason::NotInCatalog], ..WhyEligibility::default() };
+    let out = WhyEligibility {
+        reasons: vec![Reason::NotInCatalog],
+        ..WhyEligibility::default()
+    };
     let weight = row.service.weights.passing;
-    WhyInstance { weight, passing: out.clone(), dns: out, ..instance(row, &[], false) }
+    WhyInstance {
+        weight,
+        passing: out.clone(),
+        dns: out,
+        ..instance(row, &[], false)
+    }
 }
 
 /// Adds what only this agent knows of its own instances: the runs of their checks.
@@ -271,11 +389,17 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
     let mut registrations_by_service = HashMap::<&str, Vec<_>>::new();
     for item in &registrations {
         let service_id = item.service.as_ref().map_or("", |row| row.id.as_str());
-        registrations_by_service.entry(service_id).or_default().push(item);
+        registrations_by_service
+            .entry(service_id)
+            .or_default()
+            .push(item);
     }
     let local_checks = local.checks_by_service();
     for instance in instances.iter_mut().filter(|found| is_own(found)) {
-        let of_instance = registrations_by_service.get(instance.id.as_str()).into_iter().flatten();
+        let of_instance = registrations_by_service
+            .get(instance.id.as_str())
+            .into_iter()
+            .flatten();
         let of_node = registrations_by_service.get("").into_iter().flatten();
         for item in of_instance.chain(of_node) {
             if missing_tokens::is_refused(&*api.cluster, &api.config.node.name, item).await {
@@ -306,8 +430,9 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
 }
 
 fn removal(local: &Local, rights: &Rights, name: &str) -> Option<WhyRemoval> {
-    let removed =
-        local.removed(name).filter(|row| rights.allows(Resource::Service.read(&row.name)))?;
+    let removed = local
+        .removed(name)
+        .filter(|row| rights.allows(Resource::Service.read(&row.name)))?;
     Some(WhyRemoval {
         id: removed.id.to_string(),
         check_id: removed.check.to_string(),
@@ -324,7 +449,9 @@ fn add_names(service: &str, instance: &mut WhyInstance) {
     };
     if !names::is_reachable(&instance.address) {
         let address = &instance.address;
-        refuse(format!("its address {address:?} is neither an IP address nor a host name"));
+        refuse(format!(
+            "its address {address:?} is neither an IP address nor a host name"
+        ));
     }
     match names::service_problem(service) {
         Some(NameProblem::NotFound(why)) => refuse(format!("its name {why}")),
@@ -352,8 +479,18 @@ fn check(row: &CheckRow) -> WhyCheck {
 
 /// The known names that are most similar to an unknown one.
 async fn nearest(api: &Api, name: &str, options: &Options) -> Result<Vec<String>, HttpError> {
-    let options = Options { read: Read { wait: None, ..options.read.clone() }, ..*options };
+    let options = Options {
+        read: Read {
+            wait: None,
+            ..options.read.clone()
+        },
+        ..*options
+    };
     let known = api.read(query::services(), &options).await?;
     let near = suggestions::nearest(name, known.keys().map(ServiceName::as_str));
-    Ok(near.into_iter().take(NEAREST_MAX).map(str::to_owned).collect())
+    Ok(near
+        .into_iter()
+        .take(NEAREST_MAX)
+        .map(str::to_owned)
+        .collect())
 }

@@ -14,7 +14,12 @@ fn plan(body: &str) -> TxnOperations {
 #[test]
 fn invalid_operations_are_listed_with_the_texts_of_consul() {
     for (body, writes, number, text) in [
-        (r#"[{"KV":{"Verb":"SET","Key":"a"}}]"#, false, 0, "unknown KV operation: SET"),
+        (
+            r#"[{"KV":{"Verb":"SET","Key":"a"}}]"#,
+            false,
+            0,
+            "unknown KV operation: SET",
+        ),
         (
             r#"[{"KV":{"Verb":"set","Key":"a"}},{"KV":{"Verb":"bogus","Key":"b"}}]"#,
             true,
@@ -22,14 +27,24 @@ fn invalid_operations_are_listed_with_the_texts_of_consul() {
             "unknown KV operation: bogus",
         ),
         (r#"[{"KV":{"Verb":"set"}}]"#, true, 0, "Must provide key"),
-        (r#"[{"KV":{"Verb":"get-tree"}}]"#, false, 0, "Must provide key"),
+        (
+            r#"[{"KV":{"Verb":"get-tree"}}]"#,
+            false,
+            0,
+            "Must provide key",
+        ),
         (
             r#"[{"Node":{"Verb":"lock","Node":{"Node":"t"}}}]"#,
             true,
             0,
             "unknown node operation: lock",
         ),
-        (r#"[{"Node":{"Verb":"set","Node":{}}}]"#, true, 0, "Must provide node"),
+        (
+            r#"[{"Node":{"Verb":"set","Node":{}}}]"#,
+            true,
+            0,
+            "Must provide node",
+        ),
         (
             r#"[{"Service":{"Verb":"delete","Node":"t","Service":{"ID":"s"}}}]"#,
             true,
@@ -60,12 +75,22 @@ fn empty_operations_are_ignored_and_the_first_part_of_others_counts() {
 #[test]
 fn requests_beyond_the_limits_are_refused_with_the_texts_of_consul() {
     let refused = |body: &str| {
-        check_sizes(&decode::<Vec<_>>(body.as_bytes(), Unknown::Refuse).unwrap(), 20).err()
+        check_sizes(
+            &decode::<Vec<_>>(body.as_bytes(), Unknown::Refuse).unwrap(),
+            20,
+        )
+        .err()
     };
     let many = format!("[{}]", vec!["{}"; OPS_MAX + 1].join(","));
     let text = messages::txn_too_many_ops(OPS_MAX + 1, OPS_MAX);
-    assert_eq!(refused(&many), Some(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text)));
+    assert_eq!(
+        refused(&many),
+        Some(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text))
+    );
     let long = r#"[{"KV":{"Verb":"set","Key":"a","Value":"eHh4eHh4eHh4eHh4eHh4eHh4eHh4"}}]"#;
     let text = messages::txn_value_too_large("a", 21, 20);
-    assert_eq!(refused(long), Some(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text)));
+    assert_eq!(
+        refused(long),
+        Some(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text))
+    );
 }

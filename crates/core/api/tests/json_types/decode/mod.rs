@@ -34,7 +34,10 @@ fn strict(body: &str) -> Result<Sample, String> {
 #[test]
 fn names_match_without_regard_to_case_and_by_alias() {
     let found = strict(r#"{"NAME":"a","port":1,"socket_path":"/s","Inner":{"nAmE":"b"}}"#);
-    let inner = Sample { name: "b".into(), ..Sample::default() };
+    let inner = Sample {
+        name: "b".into(),
+        ..Sample::default()
+    };
     let expected = Sample {
         name: "a".into(),
         port: 1,
@@ -61,8 +64,15 @@ fn null_leaves_the_default_at_every_level() {
 
 #[test]
 fn durations_are_a_text_or_nanoseconds() {
-    for (body, nanos) in [(r#"{"Wait":"10s"}"#, 10_000_000_000), (r#"{"Wait":-7}"#, -7)] {
-        assert_eq!(strict(body).map(|sample| sample.wait.0), Ok(nanos), "{body}");
+    for (body, nanos) in [
+        (r#"{"Wait":"10s"}"#, 10_000_000_000),
+        (r#"{"Wait":-7}"#, -7),
+    ] {
+        assert_eq!(
+            strict(body).map(|sample| sample.wait.0),
+            Ok(nanos),
+            "{body}"
+        );
     }
     let refused = strict(r#"{"Wait":"abc"}"#);
     assert_eq!(refused, Err("time: invalid duration \"abc\"".into()));
@@ -71,7 +81,11 @@ fn durations_are_a_text_or_nanoseconds() {
 #[test]
 fn an_unknown_field_is_refused_at_every_level() {
     for body in [r#"{"Nope":1}"#, r#"{"Inner":{"Nope":1}}"#] {
-        assert_eq!(strict(body), Err("json: unknown field \"Nope\"".to_owned()), "{body}");
+        assert_eq!(
+            strict(body),
+            Err("json: unknown field \"Nope\"".to_owned()),
+            "{body}"
+        );
     }
 }
 
@@ -79,14 +93,26 @@ fn an_unknown_field_is_refused_at_every_level() {
 fn a_value_of_another_type_is_named_by_its_field_and_its_place() {
     let duration = "a duration string or nanoseconds";
     for (body, expected) in [
-        (r#"{"Port":"80"}"#, "string into Go struct field Sample.Port of type int32"),
-        (r#"{"Port":1.5}"#, "number 1.5 into Go struct field Sample.Port of type int32"),
+        (
+            r#"{"Port":"80"}"#,
+            "string into Go struct field Sample.Port of type int32",
+        ),
+        (
+            r#"{"Port":1.5}"#,
+            "number 1.5 into Go struct field Sample.Port of type int32",
+        ),
         (
             r#"{"Port":2147483648}"#,
             "number 2147483648 into Go struct field Sample.Port of type int32",
         ),
-        (r#"{"Flags":-1}"#, "number -1 into Go struct field Sample.Flags of type uint64"),
-        (r#"{"Tags":"x"}"#, "string into Go struct field Sample.Tags of type []string"),
+        (
+            r#"{"Flags":-1}"#,
+            "number -1 into Go struct field Sample.Flags of type uint64",
+        ),
+        (
+            r#"{"Tags":"x"}"#,
+            "string into Go struct field Sample.Tags of type []string",
+        ),
         (
             r#"{"Inner":{"Tags":["a",1]}}"#,
             "number into Go struct field Sample.Inner.Tags of type string (at Inner.Tags[1])",
@@ -95,26 +121,42 @@ fn a_value_of_another_type_is_named_by_its_field_and_its_place() {
             r#"{"Meta":{"a b":{}}}"#,
             r#"object into Go struct field Sample.Meta of type string (at Meta["a b"])"#,
         ),
-        (r#"{"Wait":true}"#, &format!("bool into Go struct field Sample.Wait of type {duration}")),
+        (
+            r#"{"Wait":true}"#,
+            &format!("bool into Go struct field Sample.Wait of type {duration}"),
+        ),
         (
             r#"{"Wait":1e30}"#,
-            &format!("number {} into Go struct field Sample.Wait of type {duration}", 1e30),
+            &format!(
+                "number {} into Go struct field Sample.Wait of type {duration}",
+                1e30
+            ),
         ),
         ("[]", "array into Go value of type Sample"),
     ] {
-        assert_eq!(strict(body), Err(format!("json: cannot unmarshal {expected}")), "{body}");
+        assert_eq!(
+            strict(body),
+            Err(format!("json: cannot unmarshal {expected}")),
+            "{body}"
+        );
     }
 }
 
 #[test]
 fn types_are_written_as_go_writes_them() {
     fn go_type_of<T: DeserializeOwned + Default>() -> String {
-        let error = decode::<T>(b"true", Unknown::Refuse).err().unwrap().to_string();
+        let error = decode::<T>(b"true", Unknown::Refuse)
+            .err()
+            .unwrap()
+            .to_string();
         let start = "json: cannot unmarshal bool into Go value of type ";
         error.strip_prefix(start).unwrap().to_owned()
     }
     assert_eq!(go_type_of::<Vec<String>>(), "[]string");
-    assert_eq!(go_type_of::<BTreeMap<String, Vec<String>>>(), "map[string][]string");
+    assert_eq!(
+        go_type_of::<BTreeMap<String, Vec<String>>>(),
+        "map[string][]string"
+    );
     assert_eq!(go_type_of::<Vec<Option<Box<i64>>>>(), "[]int");
     assert_eq!(
         go_type_of::<serde_json::Map<String, serde_json::Value>>(),
@@ -135,9 +177,18 @@ fn recorded_texts_are_consuls() {
     let txn = text::<Vec<TxnOp>>;
     let start = "json: cannot unmarshal";
     for (found, expected) in [
-        (service(r#"{"Port":"80"}"#), "string into Go struct field .Alias.Port of type int"),
-        (service(r#"{"Port":1.5}"#), "number 1.5 into Go struct field .Alias.Port of type int"),
-        (service(r#"{"Tags":"one"}"#), "string into Go struct field .Alias.Tags of type []string"),
+        (
+            service(r#"{"Port":"80"}"#),
+            "string into Go struct field .Alias.Port of type int",
+        ),
+        (
+            service(r#"{"Port":1.5}"#),
+            "number 1.5 into Go struct field .Alias.Port of type int",
+        ),
+        (
+            service(r#"{"Tags":"one"}"#),
+            "string into Go struct field .Alias.Tags of type []string",
+        ),
         (
             service(r#"{"Checks":"x"}"#),
             "string into Go struct field .Alias.Checks of type structs.CheckTypes",
@@ -167,8 +218,14 @@ fn recorded_texts_are_consuls() {
     ] {
         assert_eq!(found, format!("{start} {expected}"));
     }
-    assert_eq!(service(r#"{"Check":{"Timeout":"x"}}"#), "time: invalid duration \"x\"");
-    assert_eq!(txn(r#"[{"KV":{"Value":"not base64!"}}]"#), "illegal base64 data at input byte 3");
+    assert_eq!(
+        service(r#"{"Check":{"Timeout":"x"}}"#),
+        "time: invalid duration \"x\""
+    );
+    assert_eq!(
+        txn(r#"[{"KV":{"Value":"not base64!"}}]"#),
+        "illegal base64 data at input byte 3"
+    );
 }
 
 #[test]
@@ -183,9 +240,16 @@ fn a_list_above_the_memory_limit_is_refused() {
     let body = format!(r#"{{"Name":"a","Checks":[{checks}]}}"#);
     let refused = decode::<ServiceDefinition>(body.as_bytes(), Unknown::Refuse);
     let text = refused.map(|_| ()).unwrap_err().to_string();
-    assert!(text.starts_with("json: too many elements (at Checks["), "{text}");
+    assert!(
+        text.starts_with("json: too many elements (at Checks["),
+        "{text}"
+    );
     assert_eq!(
-        strict(&format!(r#"{{"Tags":[{}]}}"#, vec!["\"\""; 500_000].join(","))).map(|_| ()),
+        strict(&format!(
+            r#"{{"Tags":[{}]}}"#,
+            vec!["\"\""; 500_000].join(",")
+        ))
+        .map(|_| ()),
         Ok(())
     );
 }
@@ -199,9 +263,15 @@ fn errors_are_short_however_long_the_body() {
         format!(r#"{{"Wait":"{long}"}}"#),
         format!(r#"{{"Port":{}}}"#, "9".repeat(100_000)),
         format!("{}{{}}{}", r#"{"Inner":"#.repeat(200), "}".repeat(200)),
-        format!(r#"{}{{"Port":""}}{}"#, r#"{"Inner":"#.repeat(200), "}".repeat(200)),
+        format!(
+            r#"{}{{"Port":""}}{}"#,
+            r#"{"Inner":"#.repeat(200),
+            "}".repeat(200)
+        ),
     ] {
-        let text = strict(&body).map(|_| String::new()).unwrap_or_else(|error| error);
+        let text = strict(&body)
+            .map(|_| String::new())
+            .unwrap_or_else(|error| error);
         assert!(text.len() < 6 * 1024, "{} bytes", text.len());
     }
 }

@@ -7,8 +7,14 @@ use tribune_api::decode::parse::{ParseError, parse};
 #[test]
 fn valid_json_is_parsed() {
     for (text, expected) in [
-        (r#" {"a":[1,-2,3.5,true,false,null,"x"]} "#, json!({"a":[1,-2,3.5,true,false,null,"x"]})),
-        ("18446744073709551615", json!(18_446_744_073_709_551_615_u64)),
+        (
+            r#" {"a":[1,-2,3.5,true,false,null,"x"]} "#,
+            json!({"a":[1,-2,3.5,true,false,null,"x"]}),
+        ),
+        (
+            "18446744073709551615",
+            json!(18_446_744_073_709_551_615_u64),
+        ),
         (r#""\u00e9\ud83d\ude00\n""#, json!("é😀\n")),
         (r#""\ud800x""#, json!("\u{fffd}x")),
         ("[] trailing", json!([])),
@@ -29,9 +35,15 @@ fn errors_have_the_texts_of_go() {
         ("", "EOF"),
         ("  ", "EOF"),
         ("{", "unexpected EOF"),
-        ("nonsense", "invalid character 'o' in literal null (expecting 'u')"),
+        (
+            "nonsense",
+            "invalid character 'o' in literal null (expecting 'u')",
+        ),
         ("x", "invalid character 'x' looking for beginning of value"),
-        ("{a", "invalid character 'a' looking for beginning of object key string"),
+        (
+            "{a",
+            "invalid character 'a' looking for beginning of object key string",
+        ),
         (r#"{"a" 1}"#, "invalid character '1' after object key"),
         ("[1 2]", "invalid character '2' after array element"),
         ("-x", "invalid character 'x' in numeric literal"),

@@ -12,7 +12,11 @@ fn durations_read_from_text_and_numbers() {
         ("-1", GoDuration(-1)),
         ("1.9", GoDuration(1)),
     ] {
-        assert_eq!(serde_json::from_str::<GoDuration>(text).unwrap(), expected, "{text}");
+        assert_eq!(
+            serde_json::from_str::<GoDuration>(text).unwrap(),
+            expected,
+            "{text}"
+        );
     }
     assert!(serde_json::from_str::<GoDuration>("1e30").is_err());
     assert!(serde_json::from_str::<GoDuration>("\"x\"").is_err());

@@ -56,12 +56,21 @@ fn errors_have_the_texts_of_go() {
         ("1d", r#"time: unknown unit "d" in duration "1d""#),
         ("1\"", r#"time: unknown unit "\"" in duration "1\"""#),
         ("\u{e9}", r#"time: invalid duration "\xc3\xa9""#),
-        ("9223372036854775808ns", r#"time: invalid duration "9223372036854775808ns""#),
-        ("-9223372036854775809ns", r#"time: invalid duration "-9223372036854775809ns""#),
+        (
+            "9223372036854775808ns",
+            r#"time: invalid duration "9223372036854775808ns""#,
+        ),
+        (
+            "-9223372036854775809ns",
+            r#"time: invalid duration "-9223372036854775809ns""#,
+        ),
         ("3000000h", r#"time: invalid duration "3000000h""#),
     ];
     for (text, complaint) in cases {
-        assert_eq!(parse(text).map_err(|error| error.to_string()), Err((*complaint).into()));
+        assert_eq!(
+            parse(text).map_err(|error| error.to_string()),
+            Err((*complaint).into())
+        );
     }
 }
 

@@ -8,8 +8,14 @@ use tribune_api::time::{GoTime, ZERO_TIME};
 fn times_print_as_go_prints_them() {
     for (time, expected) in [
         (GoTime::default(), ZERO_TIME),
-        (GoTime(Timestamp::from_millisecond(0).ok()), "1970-01-01T00:00:00Z"),
-        (GoTime(Timestamp::from_millisecond(1_500).ok()), "1970-01-01T00:00:01.5Z"),
+        (
+            GoTime(Timestamp::from_millisecond(0).ok()),
+            "1970-01-01T00:00:00Z",
+        ),
+        (
+            GoTime(Timestamp::from_millisecond(1_500).ok()),
+            "1970-01-01T00:00:01.5Z",
+        ),
     ] {
         assert_eq!(time.to_string(), expected);
     }

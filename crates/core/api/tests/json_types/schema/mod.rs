@@ -23,19 +23,34 @@ fn each_field_is_found_once_with_its_kind() {
     let field = |name| Way::Field(name, vec![]);
     let whole = Type::Whole(i128::from(i64::MIN), i128::from(i64::MAX));
     let expected = [
-        Part { way: vec![], kind: Type::Object("Weights") },
-        Part { way: vec![field("Passing")], kind: whole.clone() },
-        Part { way: vec![field("Warning")], kind: whole.clone() },
+        Part {
+            way: vec![],
+            kind: Type::Object("Weights"),
+        },
+        Part {
+            way: vec![field("Passing")],
+            kind: whole.clone(),
+        },
+        Part {
+            way: vec![field("Warning")],
+            kind: whole.clone(),
+        },
     ];
     assert_eq!(parts::<Weights>(), expected);
     let all = parts::<ServiceDefinition>();
     let has = |way: &[Way], kind| all.iter().any(|part| part.way == way && part.kind == kind);
-    assert!(has(&[field("Check"), field("Header"), Way::Entry, Way::Item], Type::Text));
+    assert!(has(
+        &[field("Check"), field("Header"), Way::Entry, Way::Item],
+        Type::Text
+    ));
     assert!(has(&[field("Check"), field("Interval")], Type::Custom));
     let aliased = Way::Field("TaggedAddresses", vec!["tagged_addresses"]);
     assert!(has(&[aliased, Way::Entry, field("Port")], whole));
     for (at, part) in all.iter().enumerate() {
-        assert!(!all[at + 1..].iter().any(|other| other.way == part.way), "{part:?}");
+        assert!(
+            !all[at + 1..].iter().any(|other| other.way == part.way),
+            "{part:?}"
+        );
     }
 }
 
@@ -48,7 +63,11 @@ fn right(kind: &Type, choose: usize) -> Value {
             pick(&[json!(7), edge(*min), edge(*max), json!(0)])
         }
         Type::Float => pick(&[json!(1.5), json!(-3), json!(1e300)]),
-        Type::Text => pick(&[json!("x"), json!(""), json!("é\u{202e}\u{0}\u{fffd}😀<&>\"\\")]),
+        Type::Text => pick(&[
+            json!("x"),
+            json!(""),
+            json!("é\u{202e}\u{0}\u{fffd}😀<&>\"\\"),
+        ]),
         Type::List(_) => json!([]),
         Type::Map(_) | Type::Object(_) => json!({}),
         Type::Custom => pick(&[json!(""), json!(null)]),
@@ -118,8 +137,16 @@ where
             let text = error.to_string();
             prop_assert!(text.len() < 6 * 1024, "{}", text);
             prop_assert!(plan.other.is_some(), "{}: {}", sent, text);
-            if matches!(error, DecodeError::WrongType { .. } | DecodeError::Misfit { .. }) {
-                prop_assert!(name.is_none_or(|name| text.contains(name)), "{}: {}", sent, text);
+            if matches!(
+                error,
+                DecodeError::WrongType { .. } | DecodeError::Misfit { .. }
+            ) {
+                prop_assert!(
+                    name.is_none_or(|name| text.contains(name)),
+                    "{}: {}",
+                    sent,
+                    text
+                );
             }
         }
     }

@@ -27,7 +27,13 @@ pub struct Part {
 pub fn parts<T: DeserializeOwned>() -> Vec<Part> {
     let schema = Schema::of::<T>();
     let mut found = Vec::new();
-    add(&schema, &schema.root, Vec::new(), &mut Vec::new(), &mut found);
+    add(
+        &schema,
+        &schema.root,
+        Vec::new(),
+        &mut Vec::new(),
+        &mut found,
+    );
     found
 }
 
@@ -38,7 +44,10 @@ fn add(
     within: &mut Vec<&'static str>,
     found: &mut Vec<Part>,
 ) {
-    found.push(Part { way: way.clone(), kind: kind.clone() });
+    found.push(Part {
+        way: way.clone(),
+        kind: kind.clone(),
+    });
     let step = |next: Way| way.iter().cloned().chain([next]).collect::<Vec<_>>();
     match kind {
         Type::List(item) => add(schema, item, step(Way::Item), within, found),

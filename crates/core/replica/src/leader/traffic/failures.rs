@@ -60,14 +60,30 @@ impl Failures {
         // A service that calls rarely still fails between its calls.
         let in_a_row = self.streak.errors();
         let is_rare = errors < BAD_CALLS_MIN && in_a_row > errors;
-        let wait = if is_rare { (2 * pause).min(PAUSE_MAX) } else { Duration::ZERO };
+        let wait = if is_rare {
+            (2 * pause).min(PAUSE_MAX)
+        } else {
+            Duration::ZERO
+        };
         let mut until = at.now + wait.max(seen.repeats_within);
         // The second report of one call does not shorten the wait for the next call.
-        if let Some(trouble) = self.trouble.as_ref().filter(|_| in_a_row == earlier_in_a_row) {
+        if let Some(trouble) = self
+            .trouble
+            .as_ref()
+            .filter(|_| in_a_row == earlier_in_a_row)
+        {
             until = until.max(trouble.until);
         }
-        let since_ms = self.current(at.now).map_or(at.wall_ms, |failing| failing.since_ms);
-        self.trouble = Some(Trouble { failing: Failing { since_ms, cause: seen.cause }, until });
+        let since_ms = self
+            .current(at.now)
+            .map_or(at.wall_ms, |failing| failing.since_ms);
+        self.trouble = Some(Trouble {
+            failing: Failing {
+                since_ms,
+                cause: seen.cause,
+            },
+            until,
+        });
     }
 
     /// Returns true if the report shows a success, which ends the streak.
@@ -95,7 +111,10 @@ impl Failures {
     }
 
     pub fn current(&self, now: Duration) -> Option<Failing> {
-        self.trouble.as_ref().filter(|trouble| now < trouble.until).map(|trouble| trouble.failing)
+        self.trouble
+            .as_ref()
+            .filter(|trouble| now < trouble.until)
+            .map(|trouble| trouble.failing)
     }
 
     /// True if these errors no longer matter.

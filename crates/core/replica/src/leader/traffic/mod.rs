@@ -57,7 +57,10 @@ pub(crate) struct Moment {
 
 impl Traffic {
     pub fn new(now: Duration) -> Traffic {
-        Traffic { began: now, ..Traffic::default() }
+        Traffic {
+            began: now,
+            ..Traffic::default()
+        }
     }
 
     pub fn add(&mut self, at: Moment, report: &CallReport) {
@@ -73,7 +76,14 @@ impl Traffic {
     fn add_report(&mut self, at: Moment, report: &CallReport, repeats_within: Duration) {
         self.advance(at);
         let room = self.pairs.room_for(&report.service);
-        for ReceivedCalls { source, calls, late_errors, latencies, cause } in &report.received {
+        for ReceivedCalls {
+            source,
+            calls,
+            late_errors,
+            latencies,
+            cause,
+        } in &report.received
+        {
             let pair = Pair::local(&report.service, source);
             let pair = self.pairs.receive(at.now, pair, room, calls.was_allowed);
             let counts = Counts {
@@ -84,20 +94,49 @@ impl Traffic {
                 ..Counts::default()
             };
             let cause = cause.unwrap_or(FailureCause::ErrorResponses);
-            self.count(at, pair, &Observation { counts, cause, repeats_within }, Some(latencies));
+            self.count(
+                at,
+                pair,
+                &Observation {
+                    counts,
+                    cause,
+                    repeats_within,
+                },
+                Some(latencies),
+            );
         }
         for sent in &report.sent {
-            let SentCalls { calls, unreached, unanswered, cause, .. } = *sent;
+            let SentCalls {
+                calls,
+                unreached,
+                unanswered,
+                cause,
+                ..
+            } = *sent;
             let pair = Pair {
                 datacenter: sent.datacenter.clone(),
                 ..Pair::local(&sent.destination, &report.service)
             };
             let pair = self.pairs.send(at.now, pair);
             let returned_errors = sent.error_responses;
-            let counts =
-                Counts { sent: calls, returned_errors, unreached, unanswered, ..Counts::default() };
+            let counts = Counts {
+                sent: calls,
+                returned_errors,
+                unreached,
+                unanswered,
+                ..Counts::default()
+            };
             let cause = cause.unwrap_or(FailureCause::ErrorResponses);
-            self.count(at, pair, &Observation { counts, cause, repeats_within }, None);
+            self.count(
+                at,
+                pair,
+                &Observation {
+                    counts,
+                    cause,
+                    repeats_within,
+                },
+                None,
+            );
         }
         self.trim_history(CALL_HISTORY_BYTES_MAX);
     }
@@ -122,7 +161,12 @@ impl Traffic {
         }
         let has_room = self.minute.bytes() < MINUTE_BYTES_MAX;
         self.recent.add(at.now.as_secs(), &pair, seen.counts, None);
-        self.minute.add(at.now.as_secs(), &pair, seen.counts, timed.filter(|_| has_room));
+        self.minute.add(
+            at.now.as_secs(),
+            &pair,
+            seen.counts,
+            timed.filter(|_| has_room),
+        );
         self.hour.add(at.wall_ms / 1000, &pair, seen.counts, timed);
         if seen.counts.errors() > 0 || self.failures.contains_key(&pair) {
             let recent = self.recent.total(&pair).counts;
@@ -131,7 +175,10 @@ impl Traffic {
                 && seen.counts.returned_errors > 0
                 && recent.error_responses > 0;
             if !is_echo {
-                self.failures.entry(pair).or_default().observe(at, seen, recent);
+                self.failures
+                    .entry(pair)
+                    .or_default()
+                    .observe(at, seen, recent);
             }
         }
     }
@@ -143,7 +190,8 @@ impl Traffic {
         if at.now >= self.next_cleanup {
             self.next_cleanup = at.now + CLEANUP_INTERVAL;
             self.pairs.forget_silent(at.now);
-            self.failures.retain(|_, failures| !failures.is_over(at.now));
+            self.failures
+                .retain(|_, failures| !failures.is_over(at.now));
         }
     }
 
@@ -172,28 +220,62 @@ impl Traffic {
         let now_s = at.wall_ms / 1000;
         let led_s = at.now.saturating_sub(self.began).as_secs();
         let kept_s = led_s.min(59 * 60 + now_s % 60);
-        let since_s = now_s.saturating_sub(kept_s).max(self.dropped_until_s.min(now_s));
-        PairList { pairs: pairs.collect(), is_filtered: false, now_s, since_s, step_s }
+        let since_s = now_s
+            .saturating_sub(kept_s)
+            .max(self.dropped_until_s.min(now_s));
+        PairList {
+            pairs: pairs.collect(),
+            is_filtered: false,
+            now_s,
+            since_s,
+            step_s,
+        }
     }
 
     fn history(&self, pair: &Pair, step_s: u64) -> CallHistory {
         let mut points = SortedMap::<u64, Tally>::new();
         for (start_s, tally) in self.hour.steps(pair) {
-            points.entry(start_s - start_s % step_s).or_default().add(tally);
+            points
+                .entry(start_s - start_s % step_s)
+                .or_default()
+                .add(tally);
         }
         let mut total = Tally::default();
         points.values().for_each(|tally| total.add(tally));
-        let points = points.iter().map(|(start_s, tally)| (*start_s, tally.summary()));
-        CallHistory { total: total.summary(), points: points.collect() }
+        let points = points
+            .iter()
+            .map(|(start_s, tally)| (*start_s, tally.summary()));
+        CallHistory {
+            total: total.summary(),
+            points: points.collect(),
+        }
     }
 
     /// Each destination and source with the calls of the last minute, for an earlier version.
     pub fn list_counts(&mut self, at: Moment) -> Vec<(String, String, Calls)> {
-        let counts = |PairCalls { destination, source, minute, was_allowed, .. }| {
+        let counts = |PairCalls {
+                          destination,
+                          source,
+                          minute,
+                          was_allowed,
+                          ..
+                      }| {
             let (requests, errors, denied) = (minute.requests, minute.errors, minute.denied);
-            (destination, source, Calls { requests, errors, denied, was_allowed })
+            (
+                destination,
+                source,
+                Calls {
+                    requests,
+                    errors,
+                    denied,
+                    was_allowed,
+                },
+            )
         };
         let pairs = self.list(at, &PairSelection::All).pairs.into_iter();
-        pairs.filter(|pair| pair.datacenter.is_empty()).map(counts).collect()
+        pairs
+            .filter(|pair| pair.datacenter.is_empty())
+            .map(counts)
+            .collect()
     }
 }

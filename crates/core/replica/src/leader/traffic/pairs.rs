@@ -36,7 +36,11 @@ impl Pair {
     /// A pair whose destination is in this datacenter.
     pub fn local(destination: &str, source: &str) -> Pair {
         let (destination, source) = (destination.to_owned(), source.to_owned());
-        Pair { destination, source, datacenter: String::new() }
+        Pair {
+            destination,
+            source,
+            datacenter: String::new(),
+        }
     }
 
     /// A destination in another datacenter is another service.
@@ -46,7 +50,11 @@ impl Pair {
     }
 
     fn fits(&self) -> bool {
-        self.destination.len().max(self.source.len()).max(self.datacenter.len()) <= NAME_BYTES_MAX
+        self.destination
+            .len()
+            .max(self.source.len())
+            .max(self.datacenter.len())
+            <= NAME_BYTES_MAX
     }
 
     /// It tells readers that the list is incomplete.
@@ -85,7 +93,9 @@ impl Pairs {
     pub fn room_for(&self, destination: &str) -> usize {
         let first = Pair::local(destination, "");
         let from_first = self.received.iter_from::<Pair>(Included(&first));
-        let own = from_first.take_while(|(pair, _)| pair.destination == destination).count();
+        let own = from_first
+            .take_while(|(pair, _)| pair.destination == destination)
+            .count();
         PAIRS_MAX.min(self.received.len() - own + CALLERS_MAX)
     }
 
@@ -98,9 +108,12 @@ impl Pairs {
         let pair = if has_room(&pair, room) {
             pair
         } else {
-            Some(Pair { source: WILDCARD.to_owned(), ..pair })
-                .filter(|others| has_room(others, PAIRS_MAX + CALLERS_MAX))
-                .unwrap_or_else(Pair::of_wildcards)
+            Some(Pair {
+                source: WILDCARD.to_owned(),
+                ..pair
+            })
+            .filter(|others| has_room(others, PAIRS_MAX + CALLERS_MAX))
+            .unwrap_or_else(Pair::of_wildcards)
         };
         let (pair, sighting) = note(&mut self.received, pair, now);
         sighting.is_received = true;
@@ -117,7 +130,11 @@ impl Pairs {
         let is_known = own.is_some_and(|own| own.contains_key(&pair));
         let has_room = own.map_or(0, SortedMap::len) < DESTINATIONS_MAX
             && self.unconfirmed_count < UNCONFIRMED_PAIRS_MAX;
-        let pair = if is_known || (has_room && pair.fits()) { pair } else { Pair::of_wildcards() };
+        let pair = if is_known || (has_room && pair.fits()) {
+            pair
+        } else {
+            Pair::of_wildcards()
+        };
         let own = self.unconfirmed.entry(pair.source.clone()).or_default();
         if !own.contains_key(&pair) {
             self.unconfirmed_count += 1;
@@ -126,7 +143,8 @@ impl Pairs {
     }
 
     pub fn forget_silent(&mut self, now: Duration) {
-        self.received.retain(|_, sighting| now < sighting.last + SILENCE_MAX);
+        self.received
+            .retain(|_, sighting| now < sighting.last + SILENCE_MAX);
         self.unconfirmed.retain(|_, own| {
             own.retain(|_, sighting| now < sighting.last + UNCONFIRMED_SILENCE_MAX);
             !own.is_empty()
@@ -170,8 +188,16 @@ mod tests {
                 assert_eq!(noted.destination, "db");
             }
         }
-        assert_eq!(*pairs.send(Duration::ZERO, Pair::local("db", "web")), Pair::of_wildcards());
+        assert_eq!(
+            *pairs.send(Duration::ZERO, Pair::local("db", "web")),
+            Pair::of_wildcards()
+        );
         pairs.forget_silent(UNCONFIRMED_SILENCE_MAX);
-        assert_eq!(pairs.send(UNCONFIRMED_SILENCE_MAX, Pair::local("db", "web")).source, "web");
+        assert_eq!(
+            pairs
+                .send(UNCONFIRMED_SILENCE_MAX, Pair::local("db", "web"))
+                .source,
+            "web"
+        );
     }
 }

@@ -25,15 +25,22 @@ const TALLY_BYTES: usize = size_of::<(Arc<Pair>, Tally)>() * 3 / 2;
 impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
     /// Drops the steps that are over, and those that lie ahead because the clock was set back.
     pub fn advance(&mut self, now_s: u64) {
-        self.0.retain(|step| (step.start_s..step.start_s + STEPS * STEP_S).contains(&now_s));
+        self.0
+            .retain(|step| (step.start_s..step.start_s + STEPS * STEP_S).contains(&now_s));
     }
 
     pub fn add(&mut self, now_s: u64, pair: &Arc<Pair>, counts: Counts, timed: Option<&Latencies>) {
         let start_s = now_s - now_s % STEP_S;
         if self.0.back().is_none_or(|last| last.start_s != start_s) {
-            self.0.push_back(Step { start_s, tallies: SortedMap::new(), bytes: 0 });
+            self.0.push_back(Step {
+                start_s,
+                tallies: SortedMap::new(),
+                bytes: 0,
+            });
         }
-        let Some(Step { tallies, bytes, .. }) = self.0.back_mut() else { return };
+        let Some(Step { tallies, bytes, .. }) = self.0.back_mut() else {
+            return;
+        };
         let tally = tallies.entry(pair.clone()).or_insert_with(|| {
             *bytes += TALLY_BYTES;
             Tally::default()
@@ -52,13 +59,19 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
 
     /// Returns the end of the dropped step. The last step always stays.
     pub fn drop_oldest(&mut self) -> Option<u64> {
-        let oldest = if self.0.len() > 1 { self.0.pop_front() } else { None };
+        let oldest = if self.0.len() > 1 {
+            self.0.pop_front()
+        } else {
+            None
+        };
         oldest.map(|step| step.start_s + STEP_S)
     }
 
     /// The steps in which a pair has calls, each with its start, the oldest first.
     pub fn steps(&self, pair: &Pair) -> impl Iterator<Item = (u64, &Tally)> {
-        self.0.iter().filter_map(|step| Some((step.start_s, step.tallies.get(pair)?)))
+        self.0
+            .iter()
+            .filter_map(|step| Some((step.start_s, step.tallies.get(pair)?)))
     }
 
     pub fn total(&self, pair: &Pair) -> Tally {
@@ -123,7 +136,9 @@ impl Counts {
     pub fn requests(self) -> u64 {
         let is_counted = self.received > 0 || self.denied > 0;
         let arrived = self.received.max(self.failed_at_source());
-        arrived.saturating_add(self.unreached).max(if is_counted { 0 } else { self.sent })
+        arrived
+            .saturating_add(self.unreached)
+            .max(if is_counted { 0 } else { self.sent })
     }
 
     /// A call that its source gave up on may still end with an error at its destination, and counts
@@ -131,8 +146,13 @@ impl Counts {
     pub fn errors(self) -> u64 {
         let arrived = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
-        let failed = self.error_responses.saturating_add(only_unanswered).min(arrived);
-        failed.max(self.failed_at_source()).saturating_add(self.unreached)
+        let failed = self
+            .error_responses
+            .saturating_add(only_unanswered)
+            .min(arrived);
+        failed
+            .max(self.failed_at_source())
+            .saturating_add(self.unreached)
     }
 
     /// Of the calls that arrived.

@@ -11,15 +11,25 @@ use super::*;
 const EPOCH_S: u64 = 1_800_000_000;
 
 fn at(second: u64) -> Moment {
-    Moment { now: Duration::from_secs(second), wall_ms: (EPOCH_S + second) * 1000 }
+    Moment {
+        now: Duration::from_secs(second),
+        wall_ms: (EPOCH_S + second) * 1000,
+    }
 }
 
 /// The proxy of db reports calls of web, which took this long.
 fn received(requests: u64, errors: u64, times_ms: &[u64]) -> CallReport {
-    let calls = Calls { requests, errors, denied: 0, was_allowed: true };
+    let calls = Calls {
+        requests,
+        errors,
+        denied: 0,
+        was_allowed: true,
+    };
     let mut report = CallReport::of_counts("db", &[("web".into(), calls)]);
     for ms in times_ms {
-        report.received[0].latencies.add(Latencies::bucket_of(Duration::from_millis(*ms)), 1);
+        report.received[0]
+            .latencies
+            .add(Latencies::bucket_of(Duration::from_millis(*ms)), 1);
     }
     report
 }
@@ -36,11 +46,17 @@ fn sent(calls: u64, unreached: u64, unanswered: u64) -> CallReport {
         cause,
         ..SentCalls::default()
     }];
-    CallReport { service: "web".into(), received: Vec::new(), sent }
+    CallReport {
+        service: "web".into(),
+        received: Vec::new(),
+        sent,
+    }
 }
 
 fn only_pair(traffic: &mut Traffic, second: u64) -> PairCalls {
-    let mut pairs = traffic.list(at(second), &PairSelection::Service("DB".into())).pairs;
+    let mut pairs = traffic
+        .list(at(second), &PairSelection::Service("DB".into()))
+        .pairs;
     assert_eq!(pairs.len(), 1);
     pairs.remove(0)
 }
@@ -49,8 +65,13 @@ fn only_pair(traffic: &mut Traffic, second: u64) -> PairCalls {
 fn failing_seconds(reports_at: impl Fn(u64) -> Vec<CallReport>) -> Vec<u64> {
     let mut traffic = Traffic::default();
     let is_failing = |second: &u64| {
-        reports_at(*second).iter().for_each(|report| traffic.add(at(*second), report));
-        !traffic.list(at(*second), &PairSelection::Failing).pairs.is_empty()
+        reports_at(*second)
+            .iter()
+            .for_each(|report| traffic.add(at(*second), report));
+        !traffic
+            .list(at(*second), &PairSelection::Failing)
+            .pairs
+            .is_empty()
     };
     (0..120).filter(is_failing).collect()
 }
@@ -59,11 +80,18 @@ fn failing_seconds(reports_at: impl Fn(u64) -> Vec<CallReport>) -> Vec<u64> {
 fn counts_last_a_minute_and_pairs_a_week() {
     let mut traffic = Traffic::default();
     for (second, was_allowed) in [(0, true), (5, false), (30, false)] {
-        let calls = Calls { requests: 2, was_allowed, ..Calls::default() };
+        let calls = Calls {
+            requests: 2,
+            was_allowed,
+            ..Calls::default()
+        };
         traffic.add_counts(at(second), "db", &[("web".into(), calls)]);
     }
     let mut seen = |second| {
-        traffic.list_counts(at(second)).pop().map(|(.., calls)| (calls.requests, calls.was_allowed))
+        traffic
+            .list_counts(at(second))
+            .pop()
+            .map(|(.., calls)| (calls.requests, calls.was_allowed))
     };
     assert_eq!(
         [59, 60, 90, 700_000].map(&mut seen),
@@ -74,11 +102,17 @@ fn counts_last_a_minute_and_pairs_a_week() {
 #[test]
 fn calls_beyond_the_limits_are_counted_under_a_wildcard() {
     let mut traffic = Traffic::default();
-    let calls = Calls { requests: 1, ..Calls::default() };
+    let calls = Calls {
+        requests: 1,
+        ..Calls::default()
+    };
     let sources = Vec::from_iter((0..CALLERS_MAX + 2).map(|n| (n.to_string(), calls)));
     traffic.add_counts(at(0), "db", &sources);
     traffic.add_counts(at(0), &"a".repeat(NAME_BYTES_MAX + 1), &sources[..1]);
-    let others = traffic.list_counts(at(0)).into_iter().filter(|pair| pair.1 == WILDCARD);
+    let others = traffic
+        .list_counts(at(0))
+        .into_iter()
+        .filter(|pair| pair.1 == WILDCARD);
     let counts = Vec::from_iter(others.map(|(to, _, calls)| (to, calls.requests)));
     assert_eq!(counts, [("*".to_owned(), 1), ("db".to_owned(), 2)]);
 }
@@ -147,14 +181,20 @@ fn a_caller_with_many_destinations_displaces_no_other_pair() {
     let mut flood = sent(1, 1, 0);
     let first = flood.sent.remove(0);
     for number in 0..DESTINATIONS_MAX + 5 {
-        flood.sent.push(SentCalls { destination: number.to_string(), ..first.clone() });
+        flood.sent.push(SentCalls {
+            destination: number.to_string(),
+            ..first.clone()
+        });
     }
     traffic.add(at(0), &flood);
     traffic.add(at(0), &received(1, 0, &[]));
     traffic.add(at(0), &sent(1, 1, 0));
     let pairs = traffic.list(at(0), &PairSelection::All).pairs;
     assert_eq!(pairs.len(), DESTINATIONS_MAX + 2);
-    assert_eq!((&*pairs[0].destination, pairs[0].minute.errors), (WILDCARD, 5));
+    assert_eq!(
+        (&*pairs[0].destination, pairs[0].minute.errors),
+        (WILDCARD, 5)
+    );
     assert_eq!(only_pair(&mut traffic, 0).minute.errors, 1);
 }
 
@@ -165,7 +205,10 @@ fn a_destination_in_another_datacenter_is_another_service() {
     traffic.add(at(1), &received(2, 0, &[]));
     traffic.add(at(1), &remote);
     assert_eq!(only_pair(&mut traffic, 2).minute.errors, 0);
-    assert_eq!(traffic.list(at(2), &PairSelection::Failing).pairs[0].datacenter, "dc2");
+    assert_eq!(
+        traffic.list(at(2), &PairSelection::Failing).pairs[0].datacenter,
+        "dc2"
+    );
     assert_eq!(traffic.list_counts(at(2)).len(), 1);
 }
 
@@ -177,22 +220,49 @@ fn the_history_has_the_minutes_of_an_hour() {
     traffic.add(at(130), &received(0, 0, &[]));
     traffic.add(at(200), &received(1, 0, &[1000]));
     let hour = only_pair(&mut traffic, 3599).hour.unwrap();
-    let requests = hour.points.iter().map(|(start_s, point)| (start_s - EPOCH_S, point.requests));
+    let requests = hour
+        .points
+        .iter()
+        .map(|(start_s, point)| (start_s - EPOCH_S, point.requests));
     assert_eq!(Vec::from_iter(requests), [(0, 3), (180, 1)]);
     let (p50_us, p99_us) = (Some(9216), Some(983_040));
-    assert_eq!(hour.total, CallSummary { requests: 4, errors: 1, denied: 0, p50_us, p99_us });
-    assert_eq!(traffic.list(at(3599), &PairSelection::All).since_s, EPOCH_S + 30);
-    assert_eq!(only_pair(&mut traffic, 3600).hour.unwrap().total.requests, 1);
-    assert_eq!(traffic.list(at(3600), &PairSelection::All).since_s, EPOCH_S + 60);
+    assert_eq!(
+        hour.total,
+        CallSummary {
+            requests: 4,
+            errors: 1,
+            denied: 0,
+            p50_us,
+            p99_us
+        }
+    );
+    assert_eq!(
+        traffic.list(at(3599), &PairSelection::All).since_s,
+        EPOCH_S + 30
+    );
+    assert_eq!(
+        only_pair(&mut traffic, 3600).hour.unwrap().total.requests,
+        1
+    );
+    assert_eq!(
+        traffic.list(at(3600), &PairSelection::All).since_s,
+        EPOCH_S + 60
+    );
 }
 
 #[test]
 fn a_clock_that_is_set_back_leaves_no_points_in_the_future() {
     let mut traffic = Traffic::default();
     traffic.add(at(600), &received(1, 0, &[]));
-    let set_back = Moment { wall_ms: at(70).wall_ms, ..at(601) };
+    let set_back = Moment {
+        wall_ms: at(70).wall_ms,
+        ..at(601)
+    };
     traffic.add(set_back, &received(2, 0, &[]));
-    let pair = traffic.list(set_back, &PairSelection::Service("db".into())).pairs.remove(0);
+    let pair = traffic
+        .list(set_back, &PairSelection::Service("db".into()))
+        .pairs
+        .remove(0);
     let starts = Vec::from_iter(pair.hour.unwrap().points.iter().map(|point| point.0));
     assert_eq!((starts, pair.minute.requests), (vec![EPOCH_S + 60], 3));
 }
@@ -202,15 +272,18 @@ fn a_full_history_drops_its_oldest_minutes_and_many_pairs_get_longer_steps() {
     let mut traffic = Traffic::default();
     let mut report = received(1, 0, &[1]);
     let first = report.received.remove(0);
-    report
-        .received
-        .extend((0..300).map(|n| ReceivedCalls { source: n.to_string(), ..first.clone() }));
+    report.received.extend((0..300).map(|n| ReceivedCalls {
+        source: n.to_string(),
+        ..first.clone()
+    }));
     (0..4).for_each(|minute| traffic.add(at(minute * 60), &report));
     let minute_bytes = traffic.hour.bytes() / 4;
     traffic.trim_history(3 * minute_bytes);
     let list = traffic.list(at(200), &PairSelection::Service("db".into()));
     let points = &list.pairs[0].hour.as_ref().unwrap().points;
-    let requests = points.iter().map(|(start_s, point)| (start_s - EPOCH_S, point.requests));
+    let requests = points
+        .iter()
+        .map(|(start_s, point)| (start_s - EPOCH_S, point.requests));
     assert_eq!((list.since_s - EPOCH_S, list.step_s), (60, 120));
     assert_eq!(Vec::from_iter(requests), [(0, 1), (120, 2)]);
 }
@@ -230,7 +303,10 @@ fn a_failing_pair_keeps_its_start_and_has_its_latest_cause() {
     let mut traffic = Traffic::default();
     traffic.add(at(10), &received(3, 3, &[]));
     traffic.add(at(12), &sent(3, 3, 0));
-    let failing = Failing { since_ms: at(10).wall_ms, cause: FailureCause::NoInstance };
+    let failing = Failing {
+        since_ms: at(10).wall_ms,
+        cause: FailureCause::NoInstance,
+    };
     assert_eq!(only_pair(&mut traffic, 13).failing, Some(failing));
 }
 
@@ -289,9 +365,14 @@ fn a_rare_caller_fails_from_its_third_call_until_a_minute_after_its_last() {
         let mut traffic = Traffic::default();
         let is_failing = |second: &u64| {
             if [100, 131, 162, 193].contains(second) {
-                reports.iter().for_each(|report| traffic.add(at(*second), report));
+                reports
+                    .iter()
+                    .for_each(|report| traffic.add(at(*second), report));
             }
-            !traffic.list(at(*second), &PairSelection::Failing).pairs.is_empty()
+            !traffic
+                .list(at(*second), &PairSelection::Failing)
+                .pairs
+                .is_empty()
         };
         let seconds = Vec::from_iter((0..400).filter(is_failing));
         assert_eq!(seconds, Vec::from_iter(162..253), "{reports:?}");

@@ -75,15 +75,30 @@ impl Survivor {
         id: u64,
     ) -> Result<Survivor, BootError> {
         let hard_state = recovered.hard_state;
-        let snapshot = recovered.snapshot.as_ref().map(|(meta, _)| (meta.index, meta.term));
+        let snapshot = recovered
+            .snapshot
+            .as_ref()
+            .map(|(meta, _)| (meta.index, meta.term));
         let (snapshot_index, snapshot_term) = snapshot.unwrap_or_default();
-        let last = recovered.entries.last().map(|entry| (entry.index, entry.term));
+        let last = recovered
+            .entries
+            .last()
+            .map(|entry| (entry.index, entry.term));
         let (last_index, last_term) = last.unwrap_or((snapshot_index, snapshot_term));
         // Entries that were perhaps never committed are kept.
         recovered.hard_state.commit = last_index;
-        let config = ReplicaConfig { id, ..ReplicaConfig::default() };
+        let config = ReplicaConfig {
+            id,
+            ..ReplicaConfig::default()
+        };
         let replica = boot::boot(disk, recovered, config, Duration::ZERO)?;
-        Ok(Survivor { replica, hard_state, snapshot_index, last_index, last_term })
+        Ok(Survivor {
+            replica,
+            hard_state,
+            snapshot_index,
+            last_index,
+            last_term,
+        })
     }
 
     /// The state after the last entry.
@@ -98,14 +113,25 @@ impl Survivor {
 
     /// The other members of the cluster by its log, sorted by name.
     pub fn others(&self) -> Vec<FormerMember> {
-        let Members { voters, learners, old_voters, .. } = self.replica.members();
-        let ids = [voters, learners, old_voters].into_iter().flatten().copied().collect_set();
+        let Members {
+            voters,
+            learners,
+            old_voters,
+            ..
+        } = self.replica.members();
+        let ids = [voters, learners, old_voters]
+            .into_iter()
+            .flatten()
+            .copied()
+            .collect_set();
         let former = |id: u64| FormerMember {
             raft_id: id,
             server: self.view().server(id).cloned(),
             is_voter: !learners.contains(&id),
         };
-        let others = ids.into_iter().filter(|id| *id != self.replica.state.config.id);
+        let others = ids
+            .into_iter()
+            .filter(|id| *id != self.replica.state.config.id);
         let mut others: Vec<FormerMember> = others.map(former).collect();
         others.order_by_key(|other| other.server.as_ref().map(|row| row.name.to_string()));
         others
@@ -119,7 +145,11 @@ impl Survivor {
         if self.view().system().cluster_id.is_nil() {
             return Err(RecoveryError::NoCluster);
         }
-        if self.others().is_empty() { Err(RecoveryError::Alone) } else { Ok(()) }
+        if self.others().is_empty() {
+            Err(RecoveryError::Alone)
+        } else {
+            Ok(())
+        }
     }
 
     /// Makes this server, under a new Raft id, the only member of the cluster. `recovery_id` is
@@ -138,7 +168,12 @@ impl Survivor {
         let mut store = self.replica.state.log.apply.into_store();
         store.recover(recovery_id).ok_or(RecoveryError::NoIndex)?;
         let (view, members) = (store.view(), Members::of_voters(&[new_id]));
-        let order = SnapshotOrder { index: view.at().0, view, term, members };
+        let order = SnapshotOrder {
+            index: view.at().0,
+            view,
+            term,
+            members,
+        };
         match boot::write_snapshot(disk, &order)? {
             (_, Some(error)) => Err(error.into()),
             (_, None) => Ok(()),

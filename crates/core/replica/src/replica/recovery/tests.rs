@@ -17,7 +17,11 @@ const NEW_ID: u64 = 9;
 const LAST: u64 = 8;
 
 fn options() -> WalOptions {
-    WalOptions { ballast_bytes: 0, segment_bytes_first: 8192, ..WalOptions::default() }
+    WalOptions {
+        ballast_bytes: 0,
+        segment_bytes_first: 8192,
+        ..WalOptions::default()
+    }
 }
 
 fn server(raft_id: u64) -> ServerRow {
@@ -37,11 +41,20 @@ fn entry(index: u64) -> LogEntry {
         4 => Command::System(SystemCommand::ClusterId(Uuid::from_u128(7))),
         _ => {
             let (value, flags) = (bytes::Bytes::new(), 0);
-            Command::Kv(KvCommand::Set(KvSet { key: key(index), value, flags }))
+            Command::Kv(KvCommand::Set(KvSet {
+                key: key(index),
+                value,
+                flags,
+            }))
         }
     };
     let data = encode_entry(&Stamp::default(), &command);
-    LogEntry { index, term: 2, kind: KIND_COMMAND, data }
+    LogEntry {
+        index,
+        term: 2,
+        kind: KIND_COMMAND,
+        data,
+    }
 }
 
 fn key(index: u64) -> Key {
@@ -56,11 +69,25 @@ fn survivor() -> CrashDisk {
     let mut store = Store::default();
     (1..=5).for_each(|index| drop(crate::apply::replay(&mut store, &entry(index)).unwrap()));
     let members = Members::of_voters(&[1, 2, 3]);
-    let order = SnapshotOrder { view: store.view(), index: 5, term: 2, members };
+    let order = SnapshotOrder {
+        view: store.view(),
+        index: 5,
+        term: 2,
+        members,
+    };
     assert!(boot::write_snapshot(&mut disk, &order).unwrap().1.is_none());
-    let hard_state = HardState { term: 3, vote: 2, commit: 6 };
+    let hard_state = HardState {
+        term: 3,
+        vote: 2,
+        commit: 6,
+    };
     let entries = (6..=LAST).map(entry).collect();
-    wal.append(&Batch { reset: Some(5), entries, hard_state: Some(hard_state) }).unwrap();
+    wal.append(&Batch {
+        reset: Some(5),
+        entries,
+        hard_state: Some(hard_state),
+    })
+    .unwrap();
     wal.close_frame().unwrap();
     disk
 }
@@ -76,19 +103,40 @@ fn restart(disk: CrashDisk) -> bool {
     let is_recovered = boot::writer(&recovered) == Some(NEW_ID);
     let id = if is_recovered { NEW_ID } else { OLD_ID };
     let last = recovered.entries.last().map(|entry| entry.index);
-    let config = ReplicaConfig { id, ..ReplicaConfig::default() };
+    let config = ReplicaConfig {
+        id,
+        ..ReplicaConfig::default()
+    };
     let mut replica = boot::boot(&disk, recovered, config, Duration::ZERO).unwrap();
     if !is_recovered {
-        assert_eq!((last, replica.state.log.consensus.members().voters.len()), (Some(LAST), 3));
+        assert_eq!(
+            (last, replica.state.log.consensus.members().voters.len()),
+            (Some(LAST), 3)
+        );
         return false;
     }
     // It leads at once, and has all entries.
     let batch = replica.step(Duration::ZERO, 1, []);
-    assert!(batch.iter().any(|effect| matches!(effect, Effect::Append(_))), "{batch:?}");
-    replica.step(Duration::ZERO, 1, [Input::Log(LogEvent::Appended { is_space_low: false })]);
+    assert!(
+        batch
+            .iter()
+            .any(|effect| matches!(effect, Effect::Append(_))),
+        "{batch:?}"
+    );
+    replica.step(
+        Duration::ZERO,
+        1,
+        [Input::Log(LogEvent::Appended {
+            is_space_low: false,
+        })],
+    );
     assert!(replica.state.role.is_leader);
     assert!((5..=LAST).all(|index| replica.view().kv().get(&key(index)).is_some()));
-    assert!(replica.view().at().0 > 1_000_000_000_000, "{:?}", replica.view().at());
+    assert!(
+        replica.view().at().0 > 1_000_000_000_000,
+        "{:?}",
+        replica.view().at()
+    );
     assert_eq!(replica.view().system().cluster_id, Uuid::from_u128(7));
     true
 }
@@ -98,7 +146,11 @@ fn the_data_of_a_survivor_is_described() {
     let data = load(&survivor());
     assert_eq!((data.last_term, data.last_index), (2, LAST));
     assert_eq!((data.snapshot_index, data.committed_index()), (5, 6));
-    let other = |id| FormerMember { raft_id: id, server: Some(server(id)), is_voter: true };
+    let other = |id| FormerMember {
+        raft_id: id,
+        server: Some(server(id)),
+        is_voter: true,
+    };
     assert_eq!(data.others(), [other(2), other(3)]);
     data.check().unwrap();
 }
@@ -123,7 +175,9 @@ fn a_survivor_leads_alone_and_a_power_loss_leaves_the_old_cluster_or_the_new() {
     }
     assert!(outcomes.contains(&true) && outcomes.contains(&false));
     let disk = survivor();
-    load(&disk).recover(&mut disk.clone(), NEW_ID, Uuid::max()).unwrap();
+    load(&disk)
+        .recover(&mut disk.clone(), NEW_ID, Uuid::max())
+        .unwrap();
     let again = Survivor::load(&disk, read_log(&disk, &options()).unwrap().unwrap(), NEW_ID);
     assert!(matches!(again.unwrap().check(), Err(RecoveryError::Alone)));
 }

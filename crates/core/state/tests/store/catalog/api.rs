@@ -25,7 +25,10 @@ fn full(schema: &Schema, of: &Type, depth: usize) -> Value {
             let fields = schema.fields(name).iter().filter(|_| depth > 0);
             let fields = fields.filter(|field| field.names[0] != "SidecarService");
             let member = |field: &tribune_api::schema::Field| {
-                (field.names[0].to_owned(), full(schema, &field.holds, depth - 1))
+                (
+                    field.names[0].to_owned(),
+                    full(schema, &field.holds, depth - 1),
+                )
             };
             Value::Object(fields.map(member).collect())
         }
@@ -44,7 +47,10 @@ fn every_field_of_a_service_is_in_each_form_that_shows_it() {
     assert_eq!(NodeService::from(&row), sent);
     let members = serde_json::to_value(&sent).unwrap();
     let flat = serde_json::to_value(service_node(&NodeRow::default(), &row)).unwrap();
-    let row = ServiceRow { kind: "connect-proxy".into(), ..row };
+    let row = ServiceRow {
+        kind: "connect-proxy".into(),
+        ..row
+    };
     let of_agent = serde_json::to_value(agent_service(&row, "dc1")).unwrap();
     for (name, member) in members.as_object().unwrap() {
         if NOT_SHOWN.contains(&name.as_str()) || name == "Kind" {
@@ -61,14 +67,24 @@ fn every_field_of_a_service_is_in_each_form_that_shows_it() {
 fn every_field_of_checks_and_nodes_survives_the_conversion() {
     let check: HealthCheck = sent();
     assert_eq!(HealthCheck::from(&CheckRow::from(check.clone())), check);
-    let node = Node { partition: String::new(), peer_name: String::new(), ..sent() };
+    let node = Node {
+        partition: String::new(),
+        peer_name: String::new(),
+        ..sent()
+    };
     assert_eq!(Node::from(&NodeRow::from(node.clone())), node);
 }
 
 #[test]
 fn defaults_take_no_memory() {
-    assert_eq!(ServiceRow::from(NodeService::default()), ServiceRow::default());
+    assert_eq!(
+        ServiceRow::from(NodeService::default()),
+        ServiceRow::default()
+    );
     assert_eq!(OtherFields::of(&HealthCheck::default()).0.as_ref(), "");
-    let check = HealthCheck { exposed_port: 1, ..HealthCheck::default() };
+    let check = HealthCheck {
+        exposed_port: 1,
+        ..HealthCheck::default()
+    };
     assert_eq!(OtherFields::of(&check).0.as_ref(), r#"{"ExposedPort":1}"#);
 }

@@ -31,7 +31,11 @@ impl World {
     fn run(&mut self, command: Command) -> (Outcome, Vec<Event>) {
         self.at += 1;
         let at = LogIndex(self.at);
-        let entry = Entry { at, stamp: Stamp::default(), command };
+        let entry = Entry {
+            at,
+            stamp: Stamp::default(),
+            command,
+        };
         let applied = self.store.apply(&entry);
         (applied.outcome, applied.events)
     }
@@ -59,7 +63,11 @@ impl World {
     /// The index for a client that did not wait.
     fn index_without_wait(&self, query: impl Into<CatalogQuery>) -> u64 {
         let query = Query::Catalog(query.into());
-        self.store.view().answer(&query, &Rights::All).index_without_wait.0
+        self.store
+            .view()
+            .answer(&query, &Rights::All)
+            .index_without_wait
+            .0
     }
 
     fn ask(&self, query: CatalogQuery) -> (u64, String) {
@@ -69,7 +77,9 @@ impl World {
 
 fn ask(view: &View, query: CatalogQuery) -> (u64, String) {
     let answer = view.answer(&Query::Catalog(query), &Rights::All);
-    let Body::Catalog(body) = answer.body else { panic!("not of the catalog") };
+    let Body::Catalog(body) = answer.body else {
+        panic!("not of the catalog")
+    };
     (answer.index.0, show(&body))
 }
 
@@ -80,9 +90,11 @@ fn show(body: &CatalogBody) -> String {
         rows.iter().map(one).collect::<Vec<_>>().join(" ")
     };
     match body {
-        CatalogBody::Nodes(rows) => {
-            rows.iter().map(|row| row.node.to_string()).collect::<Vec<_>>().join(" ")
-        }
+        CatalogBody::Nodes(rows) => rows
+            .iter()
+            .map(|row| row.node.to_string())
+            .collect::<Vec<_>>()
+            .join(" "),
         CatalogBody::Node(None) => "none".to_owned(),
         CatalogBody::TooCostly => "too costly".to_owned(),
         CatalogBody::Node(Some((node, services))) => {
@@ -105,7 +117,14 @@ fn show(body: &CatalogBody) -> String {
         CatalogBody::Checks(rows) => checks(rows),
         CatalogBody::InstanceStatuses(found) => found
             .iter()
-            .map(|one| format!("{}/{}={}", one.node.node, one.service.id, one.status.as_str()))
+            .map(|one| {
+                format!(
+                    "{}/{}={}",
+                    one.node.node,
+                    one.service.id,
+                    one.status.as_str()
+                )
+            })
             .collect::<Vec<_>>()
             .join(" "),
         CatalogBody::Address(address) => address.map(|ip| ip.to_string()).unwrap_or_default(),
@@ -132,7 +151,12 @@ fn node(name: &str) -> NodeRow {
 }
 
 fn service(id: &str, name: &str, port: i64) -> ServiceRow {
-    ServiceRow { id: id.into(), service: name.into(), port, ..ServiceRow::default() }
+    ServiceRow {
+        id: id.into(),
+        service: name.into(),
+        port,
+        ..ServiceRow::default()
+    }
 }
 
 fn check(id: &str, service: &str, status: &str) -> CheckRow {
@@ -157,7 +181,12 @@ fn check(id: &str, service: &str, status: &str) -> CheckRow {
 }
 
 fn register(node: NodeRow, service: Option<ServiceRow>, checks: Vec<CheckRow>) -> CatalogCommand {
-    CatalogCommand::Register(Box::new(Register { node, skip_node_update: false, service, checks }))
+    CatalogCommand::Register(Box::new(Register {
+        node,
+        skip_node_update: false,
+        service,
+        checks,
+    }))
 }
 
 fn deregister(node: &str, service: &str, check: &str) -> CatalogCommand {
@@ -169,7 +198,10 @@ fn deregister(node: &str, service: &str, check: &str) -> CatalogCommand {
 }
 
 fn read_of(service: &str) -> ServiceRead {
-    ServiceRead { service: service.into(), ..ServiceRead::default() }
+    ServiceRead {
+        service: service.into(),
+        ..ServiceRead::default()
+    }
 }
 
 fn of(service: &str) -> CatalogQuery {
@@ -178,16 +210,28 @@ fn of(service: &str) -> CatalogQuery {
 
 fn passing(service: &str) -> CatalogQuery {
     let service = service.into();
-    Catalog::Service(ServiceRead { service, passing: true, ..ServiceRead::default() }).into()
+    Catalog::Service(ServiceRead {
+        service,
+        passing: true,
+        ..ServiceRead::default()
+    })
+    .into()
 }
 
 fn statuses(service: &str) -> CatalogQuery {
-    let read = ServiceRead { service: service.into(), ..ServiceRead::default() };
+    let read = ServiceRead {
+        service: service.into(),
+        ..ServiceRead::default()
+    };
     Catalog::ServiceStatus(read).into()
 }
 
 fn web(node_name: &str, id: &str, status: &str) -> CatalogCommand {
-    register(node(node_name), Some(service(id, "web", 80)), vec![check("c", id, status)])
+    register(
+        node(node_name),
+        Some(service(id, "web", 80)),
+        vec![check("c", id, status)],
+    )
 }
 
 #[test]
@@ -209,11 +253,16 @@ fn a_critical_check_decides_the_status_then_any_other_that_does_not_pass() {
 #[test]
 fn an_address_leads_to_its_node_else_to_an_instance() {
     let mut world = World::default();
-    let at = |address: &str| ServiceRow { address: address.into(), ..service("w", "web", 80) };
+    let at = |address: &str| ServiceRow {
+        address: address.into(),
+        ..service("w", "web", 80)
+    };
     world.done(register(node("a"), Some(at("2001:DB8::1")), vec![]));
-    for (address, found) in
-        [("127.0.0.1", "a 127.0.0.1: "), ("2001:db8::1", "a 127.0.0.1: w"), ("127.0.0.2", "none")]
-    {
+    for (address, found) in [
+        ("127.0.0.1", "a 127.0.0.1: "),
+        ("2001:db8::1", "a 127.0.0.1: w"),
+        ("127.0.0.2", "none"),
+    ] {
         let query = Catalog::Address(address.parse().unwrap()).into();
         assert_eq!(world.ask(query).1, found, "{address}");
     }
@@ -234,7 +283,11 @@ fn a_service_keeps_its_own_index_when_others_change() {
     world.done(register(node("b"), Some(service("", "other", 1)), vec![]));
     assert_eq!(world.ask(of("web")).0, 1);
     world.done(deregister("b", "other", ""));
-    assert_eq!(world.ask(of("other")), (3, String::new()), "the index goes on without instances");
+    assert_eq!(
+        world.ask(of("other")),
+        (3, String::new()),
+        "the index goes on without instances"
+    );
     assert_eq!(world.ask(of("web")).0, 1);
 }
 
@@ -243,13 +296,23 @@ fn a_service_keeps_its_own_index_when_others_change() {
 fn a_read_that_shows_the_checks_of_a_node_too_often_is_refused() {
     let mut world = World::default();
     for n in 0..1_400 {
-        world.done(register(node("a"), Some(service(&format!("s{n}"), "s", n)), Vec::new()));
+        world.done(register(
+            node("a"),
+            Some(service(&format!("s{n}"), "s", n)),
+            Vec::new(),
+        ));
     }
-    let checks = (0..1_500).map(|n| check(&format!("c{n}"), "", "passing")).collect();
+    let checks = (0..1_500)
+        .map(|n| check(&format!("c{n}"), "", "passing"))
+        .collect();
     world.done(register(node("a"), None, checks));
     assert_eq!(world.ask(of("s")).1, "too costly");
     assert_eq!(world.ask(Catalog::Dump.into()).1, "too costly");
-    world.done(register(node("b"), Some(service("", "other", 1)), Vec::new()));
+    world.done(register(
+        node("b"),
+        Some(service("", "other", 1)),
+        Vec::new(),
+    ));
     assert_eq!(world.ask(of("other")).1, "b/other:1()");
 }
 
@@ -258,11 +321,22 @@ fn a_read_that_shows_the_checks_of_a_node_too_often_is_refused() {
 fn the_search_for_tags_has_a_limit() {
     let mut world = World::default();
     let tags: Vec<String> = (0..2_000).map(|n| format!("T{n}")).collect();
-    let row = ServiceRow { tags: Some(tags.into()), ..service("", "s", 1) };
+    let row = ServiceRow {
+        tags: Some(tags.into()),
+        ..service("", "s", 1)
+    };
     world.done(register(node("a"), Some(row), Vec::new()));
     let ask = |count| {
         let tags = vec!["t1999".to_owned(); count];
-        world.ask(Catalog::Service(ServiceRead { tags, ..read_of("s") }).into()).1
+        world
+            .ask(
+                Catalog::Service(ServiceRead {
+                    tags,
+                    ..read_of("s")
+                })
+                .into(),
+            )
+            .1
     };
     assert_eq!(ask(10), "a/s:1()");
     assert_eq!(ask(9_000), "too costly");
@@ -273,9 +347,16 @@ fn a_node_check_counts_for_every_instance_on_the_node() {
     let mut world = World::default();
     world.done(web("a", "w1", "passing"));
     world.done(web("b", "w2", "passing"));
-    world.done(register(node("a"), None, vec![check("disk", "", "warning")]));
+    world.done(register(
+        node("a"),
+        None,
+        vec![check("disk", "", "warning")],
+    ));
     assert_eq!(world.ask(of("web")).0, 3);
-    assert_eq!(world.ask(passing("web")), (3, "b/w2:80(b/c=passing)".to_owned()));
+    assert_eq!(
+        world.ask(passing("web")),
+        (3, "b/w2:80(b/c=passing)".to_owned())
+    );
     let state = Catalog::State("warning".to_owned()).into();
     assert_eq!(world.ask(state), (3, "a/disk=warning".to_owned()));
 }
@@ -288,8 +369,15 @@ fn every_reason_keeps_an_instance_out_and_without_one_it_is_in() {
     world.done(web("a2", "warned", "warning"));
     world.done(web("a3", "failing", "critical"));
     let apart = check("_service_maintenance:apart", "apart", "critical");
-    world.done(register(node("n1"), Some(service("apart", "web", 1)), vec![apart]));
-    let sick = vec![check("_node_maintenance", "", "critical"), check("disk", "", "critical")];
+    world.done(register(
+        node("n1"),
+        Some(service("apart", "web", 1)),
+        vec![apart],
+    ));
+    let sick = vec![
+        check("_node_maintenance", "", "critical"),
+        check("disk", "", "critical"),
+    ];
     world.done(register(node("n2"), Some(service("far", "web", 1)), sick));
     let query = Query::Catalog(CatalogQuery::service("web".into()));
     let Body::Catalog(CatalogBody::Instances(found)) =
@@ -305,7 +393,10 @@ fn every_reason_keeps_an_instance_out_and_without_one_it_is_in() {
         other => format!("{other:?}"),
     };
     let why = |id: &str, consumer: Consumer, tags: &[String]| {
-        let instance = found.iter().find(|instance| instance.service.id.as_str() == id).unwrap();
+        let instance = found
+            .iter()
+            .find(|instance| instance.service.id.as_str() == id)
+            .unwrap();
         let reasons = consumer.exclusion_reasons(instance, tags).into_iter();
         reasons.map(show).collect::<Vec<_>>().join(",")
     };
@@ -316,15 +407,24 @@ fn every_reason_keeps_an_instance_out_and_without_one_it_is_in() {
         ("ok", ""),
         ("failing", "c"),
     ] {
-        assert_eq!([Consumer::Passing, dns].map(|consumer| why(id, consumer, &[])), [both; 2]);
+        assert_eq!(
+            [Consumer::Passing, dns].map(|consumer| why(id, consumer, &[])),
+            [both; 2]
+        );
     }
     assert_eq!(
         [Consumer::Passing, dns, strict].map(|consumer| why("warned", consumer, &[])),
         ["c", "", "c"]
     );
-    assert_eq!(why("ok", dns, &["V2".to_owned()]), "MissingTag { tag: \"V2\" }");
+    assert_eq!(
+        why("ok", dns, &["V2".to_owned()]),
+        "MissingTag { tag: \"V2\" }"
+    );
     let (_, passing) = world.ask(passing("web"));
-    assert!(passing.contains("/ok:") && !passing.contains("/warned:"), "{passing}");
+    assert!(
+        passing.contains("/ok:") && !passing.contains("/warned:"),
+        "{passing}"
+    );
 }
 
 #[test]
@@ -332,18 +432,37 @@ fn names_are_found_in_any_case_and_each_row_keeps_the_spelling_of_its_last_write
     let mut world = World::default();
     world.done(web("Alpha", "w1", "passing"));
     world.done(register(node("ALPHA"), None, vec![]));
-    assert_eq!(world.ask(of("WEB")), (2, "ALPHA/w1:80(Alpha/c=passing)".to_owned()));
-    assert_eq!(world.ask(Catalog::Node("alpha".into()).into()).1, "ALPHA 127.0.0.1: w1");
-    world.done(register(node("ALPHA"), None, vec![check("c", "w1", "passing")]));
-    assert_eq!(world.ask(Catalog::NodeChecks("alpha".into()).into()).1, "ALPHA/c=passing");
+    assert_eq!(
+        world.ask(of("WEB")),
+        (2, "ALPHA/w1:80(Alpha/c=passing)".to_owned())
+    );
+    assert_eq!(
+        world.ask(Catalog::Node("alpha".into()).into()).1,
+        "ALPHA 127.0.0.1: w1"
+    );
+    world.done(register(
+        node("ALPHA"),
+        None,
+        vec![check("c", "w1", "passing")],
+    ));
+    assert_eq!(
+        world.ask(Catalog::NodeChecks("alpha".into()).into()).1,
+        "ALPHA/c=passing"
+    );
 }
 
 /// Source: recordings random/catalog2, random/catalog4, random/catalog5.
 #[test]
 fn invalid_checks_are_refused_before_any_write() {
     let mut world = World::default();
-    let elsewhere = |id: &str| CheckRow { node: "other".into(), ..check(id, "", "passing") };
-    let nameless = CheckRow { name: "".into(), ..check("", "", "") };
+    let elsewhere = |id: &str| CheckRow {
+        node: "other".into(),
+        ..check(id, "", "passing")
+    };
+    let nameless = CheckRow {
+        name: "".into(),
+        ..check("", "", "")
+    };
     for (checks, text) in [
         (
             vec![nameless.clone(), check("c2", "no", "")],
@@ -371,24 +490,42 @@ fn of_an_instance_and_a_check_the_instance_is_deregistered() {
     let checks = vec![check("own", "w1", "passing"), check("disk", "", "passing")];
     world.done(register(node("a"), Some(service("w1", "web", 80)), checks));
     world.done(deregister("a", "w1", "disk"));
-    assert_eq!(world.ask(Catalog::NodeInfo("a".into()).into()).1, "a(a/disk=passing)");
+    assert_eq!(
+        world.ask(Catalog::NodeInfo("a".into()).into()).1,
+        "a(a/disk=passing)"
+    );
 }
 
 /// Source: recordings random/catalog1 to catalog10, random/query2.
 #[test]
 fn absent_rows_have_an_index() {
-    let connect =
-        |name: &str| Catalog::Service(ServiceRead { connect: true, ..read_of(name) }).into();
+    let connect = |name: &str| {
+        Catalog::Service(ServiceRead {
+            connect: true,
+            ..read_of(name)
+        })
+        .into()
+    };
     let checks = |name: &str| Catalog::ServiceChecks(name.into());
     let in_rack = |what: Catalog| {
         let node_meta = BTreeMap::from([("rack".to_owned(), "1".to_owned())]);
-        CatalogQuery { node_meta, ..what.into() }
+        CatalogQuery {
+            node_meta,
+            ..what.into()
+        }
     };
     let mut world = World::default();
     world.done(web("a", "w1", "passing"));
     world.done(register(node("b"), Some(service("", "db", 1)), vec![]));
     world.done(register(node("b"), None, vec![check("disk", "", "")]));
-    world.done(register(NodeRow { address: "x".into(), ..node("c") }, None, vec![]));
+    world.done(register(
+        NodeRow {
+            address: "x".into(),
+            ..node("c")
+        },
+        None,
+        vec![],
+    ));
     for (query, index) in [
         (of("none"), 4),
         (connect("none"), 4),
@@ -420,7 +557,11 @@ fn tags_are_all_wanted_in_any_case() {
     let mut row = service("w1", "web", 80);
     row.tags = Some(["v1".to_owned(), "Prod".to_owned()].into());
     world.done(register(node("a"), Some(row), vec![]));
-    for (tags, found) in [(vec!["PROD"], 1), (vec!["v1", "prod"], 1), (vec!["v1", "no"], 0)] {
+    for (tags, found) in [
+        (vec!["PROD"], 1),
+        (vec!["v1", "prod"], 1),
+        (vec!["v1", "no"], 0),
+    ] {
         let query = Catalog::Service(ServiceRead {
             service: "web".into(),
             tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
@@ -435,8 +576,14 @@ fn tags_are_all_wanted_in_any_case() {
 fn a_refused_registration_leaves_nothing() {
     let mut world = World::default();
     let bad = register(node("x"), None, vec![check("c", "nosuch", "")]);
-    assert_eq!(world.refused(bad), "Unknown service ID 'nosuch' for check ID 'c'");
-    assert_eq!(world.ask(Catalog::Node("x".into()).into()), (1, "none".to_owned()));
+    assert_eq!(
+        world.refused(bad),
+        "Unknown service ID 'nosuch' for check ID 'c'"
+    );
+    assert_eq!(
+        world.ask(Catalog::Node("x".into()).into()),
+        (1, "none".to_owned())
+    );
 }
 
 #[test]
@@ -445,16 +592,27 @@ fn removing_a_node_removes_its_services_checks_and_sessions() {
     world.done(web("a", "w1", "passing"));
     let id = begin_session(&mut world, "a", "c");
     let events = world.done(deregister("a", "", ""));
-    assert!(events.iter().any(|event| matches!(event, Event::Session { removed: true, .. })));
+    assert!(
+        events
+            .iter()
+            .any(|event| matches!(event, Event::Session { removed: true, .. }))
+    );
     assert!(world.store.view().sessions().get(id).is_none());
     assert_eq!(world.ask(of("web")), (3, String::new()));
-    assert_eq!(world.ask(Catalog::Node("a".into()).into()), (3, "none".to_owned()));
+    assert_eq!(
+        world.ask(Catalog::Node("a".into()).into()),
+        (3, "none".to_owned())
+    );
     assert_eq!(world.ask(Catalog::Nodes.into()), (3, String::new()));
 }
 
 #[test]
 fn a_session_ends_when_its_check_turns_critical_or_is_removed() {
-    for end in [web("a", "w1", "critical"), deregister("a", "", "c"), deregister("a", "w1", "")] {
+    for end in [
+        web("a", "w1", "critical"),
+        deregister("a", "", "c"),
+        deregister("a", "w1", ""),
+    ] {
         let mut world = World::default();
         world.done(web("a", "w1", "passing"));
         let id = begin_session(&mut world, "a", "c");
@@ -483,16 +641,34 @@ fn begin_session(world: &mut World, node: &str, check: &str) -> SessionId {
 
 #[test]
 fn a_name_is_reserved_until_its_node_fails() {
-    let with_id = |name: &str, id: &str| NodeRow { id: id.to_owned(), ..node(name) };
+    let with_id = |name: &str, id: &str| NodeRow {
+        id: id.to_owned(),
+        ..node(name)
+    };
     let mut world = World::default();
-    world.done(register(with_id("a", "id-1"), None, vec![check("serfHealth", "", "passing")]));
+    world.done(register(
+        with_id("a", "id-1"),
+        None,
+        vec![check("serfHealth", "", "passing")],
+    ));
     let refusal = world.refused(register(with_id("a", "id-2"), None, vec![]));
-    assert!(refusal.contains("Node name a is reserved by node id-1"), "{refusal}");
-    world.done(register(node("a"), None, vec![check("serfHealth", "", "critical")]));
+    assert!(
+        refusal.contains("Node name a is reserved by node id-1"),
+        "{refusal}"
+    );
+    world.done(register(
+        node("a"),
+        None,
+        vec![check("serfHealth", "", "critical")],
+    ));
     world.done(register(with_id("a", "id-2"), None, vec![]));
     world.done(register(with_id("b", "ID-2"), None, vec![]));
     let nodes = Catalog::Nodes.into();
-    assert_eq!(world.ask(nodes).1, "b", "an id with a new name is the same node, renamed");
+    assert_eq!(
+        world.ask(nodes).1,
+        "b",
+        "an id with a new name is the same node, renamed"
+    );
     let view = world.store.view();
     assert_eq!(view.catalog().node(&"b".into()).unwrap().create_index.0, 1);
     // Without a live agent, a name is free for another id.
@@ -503,8 +679,15 @@ fn a_name_is_reserved_until_its_node_fails() {
 fn an_instance_keeps_its_uuid_and_its_checks_are_found_by_its_new_name() {
     let mut world = World::default();
     let uuid = uuid::Uuid::from_u128(5);
-    let first = ServiceRow { uuid, ..service("w1", "web", 80) };
-    world.done(register(node("a"), Some(first), vec![check("c", "w1", "passing")]));
+    let first = ServiceRow {
+        uuid,
+        ..service("w1", "web", 80)
+    };
+    world.done(register(
+        node("a"),
+        Some(first),
+        vec![check("c", "w1", "passing")],
+    ));
     world.done(register(node("a"), Some(service("w1", "shop", 80)), vec![]));
     let view = world.store.view();
     let row = view.catalog().service(&"a".into(), &"w1".into()).unwrap();
@@ -513,7 +696,10 @@ fn an_instance_keeps_its_uuid_and_its_checks_are_found_by_its_new_name() {
     let checks = Catalog::ServiceChecks("shop".into()).into();
     assert_eq!(world.ask(checks), (2, "a/c=passing".to_owned()));
     let check_row = view.catalog().check(&"a".into(), &"c".into()).unwrap();
-    assert_eq!((check_row.service_name.as_str(), check_row.modify_index.0), ("web", 1));
+    assert_eq!(
+        (check_row.service_name.as_str(), check_row.modify_index.0),
+        ("web", 1)
+    );
 }
 
 /// Source: transcripts/agent/registration.txt.
@@ -527,9 +713,18 @@ fn mesh_endpoints_show_the_virtual_address_of_their_service() {
     };
     let shown = |world: &World, id: &str| {
         let view = world.store.view();
-        let row = view.catalog().service(&"a".into(), &id.into()).unwrap().clone();
-        let tagged = row.tagged_addresses.as_ref().and_then(|all| all.get(VIRTUAL_TAG).cloned());
-        tagged.map(|tagged| format!("{}:{}", tagged.address, tagged.port)).unwrap_or_default()
+        let row = view
+            .catalog()
+            .service(&"a".into(), &id.into())
+            .unwrap()
+            .clone();
+        let tagged = row
+            .tagged_addresses
+            .as_ref()
+            .and_then(|all| all.get(VIRTUAL_TAG).cloned());
+        tagged
+            .map(|tagged| format!("{}:{}", tagged.address, tagged.port))
+            .unwrap_or_default()
     };
     for (id, of, port) in [("p1", "web", 1), ("p2", "Web", 2), ("p3", "db", 3)] {
         world.done(register(node("a"), Some(proxy(id, of, port)), vec![]));
@@ -542,13 +737,19 @@ fn mesh_endpoints_show_the_virtual_address_of_their_service() {
     assert_eq!(shown(&world, "p2"), "240.0.0.1:7");
     let address =
         |world: &World, of: &str| world.store.view().catalog().virtual_address(&of.into());
-    assert_eq!(address(&world, "WEB"), Some(std::net::Ipv4Addr::new(240, 0, 0, 1)));
+    assert_eq!(
+        address(&world, "WEB"),
+        Some(std::net::Ipv4Addr::new(240, 0, 0, 1))
+    );
     // The last one is removed, and the next service gets its address.
     world.done(deregister("a", "p2", ""));
     assert_eq!(address(&world, "web"), None);
     world.done(register(node("a"), Some(proxy("p4", "cache", 4)), vec![]));
     world.done(register(node("a"), Some(service("w", "plain", 80)), vec![]));
-    assert_eq!((shown(&world, "p4"), shown(&world, "w")), ("240.0.0.1:4".into(), String::new()));
+    assert_eq!(
+        (shown(&world, "p4"), shown(&world, "w")),
+        ("240.0.0.1:4".into(), String::new())
+    );
 }
 
 #[test]
@@ -559,10 +760,17 @@ fn mesh_endpoints_are_proxies_and_native_instances() {
         proxy_destination: "web".into(),
         ..service("p1", "web-proxy", 21_000)
     };
-    let native = ServiceRow { connect_native: true, ..service("n1", "Web", 81) };
+    let native = ServiceRow {
+        connect_native: true,
+        ..service("n1", "Web", 81)
+    };
     world.done(register(node("a"), Some(proxy), vec![]));
     world.done(register(node("b"), Some(native), vec![]));
-    let read = ServiceRead { service: "web".into(), connect: true, ..ServiceRead::default() };
+    let read = ServiceRead {
+        service: "web".into(),
+        connect: true,
+        ..ServiceRead::default()
+    };
     let query = || CatalogQuery::from(Catalog::Service(read.clone()));
     assert_eq!(world.ask(query()), (2, "a/p1:21000() b/n1:81()".to_owned()));
     world.done(deregister("a", "p1", ""));
@@ -575,7 +783,10 @@ fn a_batch_continues_after_a_refusal_and_returns_the_first() {
     let bad = register(node("x"), None, vec![check("c", "nosuch", "")]);
     let batch = CatalogCommand::Batch(vec![bad, web("a", "w1", "passing")]);
     let (outcome, _) = world.apply(batch);
-    assert!(matches!(outcome, Outcome::Refused(Refusal::UnknownService { .. })));
+    assert!(matches!(
+        outcome,
+        Outcome::Refused(Refusal::UnknownService { .. })
+    ));
     assert_eq!(world.ask(of("web")).1, "a/w1:80(a/c=passing)");
 }
 
@@ -635,7 +846,8 @@ impl Model {
             }
             Op::DropService(n, s) => {
                 if self.services.remove(&(n, s)).is_some() {
-                    self.checks.retain(|key, row| key.0 != n || row.0 != Some(s));
+                    self.checks
+                        .retain(|key, row| key.0 != n || row.0 != Some(s));
                 }
             }
             Op::DropNode(n) => {
@@ -650,12 +862,20 @@ impl Model {
     fn instances(&self, name: u8, passing: bool) -> String {
         let mut found = Vec::new();
         for ((n, s), (service_name, port)) in &self.services {
-            let of_node = self.checks.iter().filter(|(key, row)| key.0 == *n && row.0.is_none());
-            let of_it = self.checks.iter().filter(|(key, row)| key.0 == *n && row.0 == Some(*s));
+            let of_node = self
+                .checks
+                .iter()
+                .filter(|(key, row)| key.0 == *n && row.0.is_none());
+            let of_it = self
+                .checks
+                .iter()
+                .filter(|(key, row)| key.0 == *n && row.0 == Some(*s));
             let checks: Vec<_> = of_node.chain(of_it).collect();
             if *service_name == name && !(passing && checks.iter().any(|(_, row)| !row.1)) {
-                let checks: Vec<String> =
-                    checks.iter().map(|(key, row)| show_check(**key, row.1)).collect();
+                let checks: Vec<String> = checks
+                    .iter()
+                    .map(|(key, row)| show_check(**key, row.1))
+                    .collect();
                 found.push(format!("n{n}/s{s}:{port}({})", checks.join(" ")));
             }
         }
@@ -665,8 +885,15 @@ impl Model {
     fn statuses(&self, name: u8) -> String {
         let status = |n: u8, s: u8| {
             let concerns = |row: &Option<u8>| row.is_none_or(|service| service == s);
-            let mut checks = self.checks.iter().filter(|(key, row)| key.0 == n && concerns(&row.0));
-            if checks.all(|(_, row)| row.1) { "passing" } else { "critical" }
+            let mut checks = self
+                .checks
+                .iter()
+                .filter(|(key, row)| key.0 == n && concerns(&row.0));
+            if checks.all(|(_, row)| row.1) {
+                "passing"
+            } else {
+                "critical"
+            }
         };
         let found = self.services.iter().filter(|(_, row)| row.0 == name);
         let found = found.map(|((n, s), _)| format!("n{n}/s{s}={}", status(*n, *s)));
@@ -686,8 +913,10 @@ fn show_check((n, c): (u8, u8), ok: bool) -> String {
 }
 
 fn command(op: &Op) -> CatalogCommand {
-    let at =
-        |n: u8, address: u8| NodeRow { address: address.to_string(), ..node(&format!("n{n}")) };
+    let at = |n: u8, address: u8| NodeRow {
+        address: address.to_string(),
+        ..node(&format!("n{n}"))
+    };
     match *op {
         Op::Node(n, address) => register(at(n, address), None, vec![]),
         Op::Service(n, s, name, port) => {
@@ -697,7 +926,11 @@ fn command(op: &Op) -> CatalogCommand {
         Op::Check(n, c, s, ok) => {
             let service = s.map(|s| format!("s{s}")).unwrap_or_default();
             let status = if ok { "passing" } else { "critical" };
-            register(at(n, 0), None, vec![check(&format!("c{c}"), &service, status)])
+            register(
+                at(n, 0),
+                None,
+                vec![check(&format!("c{c}"), &service, status)],
+            )
         }
         Op::DropCheck(n, c) => deregister(&format!("n{n}"), "", &format!("c{c}")),
         Op::DropService(n, s) => deregister(&format!("n{n}"), &format!("s{s}"), ""),
@@ -762,12 +995,21 @@ fn a_summary_begins_with_what_fails() {
     }
     world.done(web("z", "w", "critical"));
     world.done(web("y", "w", "warning"));
-    let Body::Summary(counted) = world.store.view().answer(&Query::Summary, &Rights::All).body
+    let Body::Summary(counted) = world
+        .store
+        .view()
+        .answer(&Query::Summary, &Rights::All)
+        .body
     else {
         panic!("not a summary")
     };
-    let first: Vec<_> =
-        counted.instances.rows.iter().take(3).map(|row| row.node.node.as_str()).collect();
+    let first: Vec<_> = counted
+        .instances
+        .rows
+        .iter()
+        .take(3)
+        .map(|row| row.node.node.as_str())
+        .collect();
     assert_eq!(first, ["y", "z", "n0000"]);
     assert_eq!(counted.instances.rows.len(), INSTANCES_MAX);
 }
@@ -780,5 +1022,8 @@ fn ids_are_unique_per_node_only() {
     let id: ServiceId = "w".into();
     let view = world.store.view();
     assert_eq!(view.catalog().checks_of(&"a".into(), &id).count(), 1);
-    assert_eq!(world.ask(of("web")).1, "a/w:80(a/c=passing) b/w:80(b/c=critical)");
+    assert_eq!(
+        world.ask(of("web")).1,
+        "a/w:80(a/c=passing) b/w:80(b/c=critical)"
+    );
 }

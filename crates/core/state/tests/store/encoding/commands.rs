@@ -18,7 +18,11 @@ use tribune_state::{Command, Index, Secret, SessionId, Stamp};
 use crate::support::hex_lines;
 
 fn commands() -> Vec<Command> {
-    let set = || KvSet { key: "k".into(), value: vec![b'v'].into(), flags: 300 };
+    let set = || KvSet {
+        key: "k".into(),
+        value: vec![b'v'].into(),
+        flags: 300,
+    };
     let kv = [
         KvCommand::Set(set()),
         KvCommand::Cas(set(), Index(7)),
@@ -29,12 +33,24 @@ fn commands() -> Vec<Command> {
         KvCommand::DeleteTree("k".into()),
     ];
     let register = || Register {
-        node: NodeRow { node: "n".into(), ..NodeRow::default() },
+        node: NodeRow {
+            node: "n".into(),
+            ..NodeRow::default()
+        },
         skip_node_update: true,
-        service: Some(ServiceRow { id: "s".into(), ..ServiceRow::default() }),
-        checks: vec![CheckRow { id: "c".into(), ..CheckRow::default() }],
+        service: Some(ServiceRow {
+            id: "s".into(),
+            ..ServiceRow::default()
+        }),
+        checks: vec![CheckRow {
+            id: "c".into(),
+            ..CheckRow::default()
+        }],
     };
-    let deregister = || Deregister { node: "n".into(), ..Deregister::default() };
+    let deregister = || Deregister {
+        node: "n".into(),
+        ..Deregister::default()
+    };
     let catalog = [
         CatalogCommand::Register(register().into()),
         CatalogCommand::Deregister(deregister()),
@@ -55,7 +71,10 @@ fn commands() -> Vec<Command> {
         create_index: Index(0),
         modify_index: Index(0),
     };
-    let autopilot = AutopilotSet { settings: AutopilotSettings::default(), cas: None };
+    let autopilot = AutopilotSet {
+        settings: AutopilotSettings::default(),
+        cas: None,
+    };
     let gates = FeatureGatesSet {
         gates: [("g".to_owned(), true)].into(),
         source: GateSource::Operator,
@@ -65,11 +84,17 @@ fn commands() -> Vec<Command> {
         SystemCommand::ClusterId(uuid::Uuid::from_u128(7)),
         SystemCommand::Level(LEVEL_OPERATOR),
         SystemCommand::Barrier,
-        SystemCommand::ReapOldest { through: Index(7), most: 2 },
+        SystemCommand::ReapOldest {
+            through: Index(7),
+            most: 2,
+        },
         SystemCommand::PutServer(ServerRow::default().into()),
         SystemCommand::RemoveServer(7),
         SystemCommand::Autopilot(autopilot.into()),
-        SystemCommand::Leave { raft_id: 7, reason: LeaveReason::Stopped { process: 1 } },
+        SystemCommand::Leave {
+            raft_id: 7,
+            reason: LeaveReason::Stopped { process: 1 },
+        },
         SystemCommand::FeatureGates(gates.into()),
     ];
     let coordinate = CoordinateRow {
@@ -80,12 +105,20 @@ fn commands() -> Vec<Command> {
     let others = [
         Command::Session(SessionCommand::Create(SessionCreate::default())),
         Command::Session(SessionCommand::Destroy(SessionId(uuid::Uuid::from_u128(7)))),
-        Command::Txn(TxnCommand { ops: vec![TxnOp::Kv(KvOp::Get("k".into()))] }),
+        Command::Txn(TxnCommand {
+            ops: vec![TxnOp::Kv(KvOp::Get("k".into()))],
+        }),
         Command::Connect(ConnectCommand::InitialRoot(root.into())),
         Command::Coordinate(vec![coordinate]),
     ];
-    let commands = kv.map(Command::Kv).into_iter().chain(catalog.map(Command::Catalog));
-    commands.chain(system.map(Command::System)).chain(others).collect()
+    let commands = kv
+        .map(Command::Kv)
+        .into_iter()
+        .chain(catalog.map(Command::Catalog));
+    commands
+        .chain(system.map(Command::System))
+        .chain(others)
+        .collect()
 }
 
 /// Logs and servers of other versions have these bytes: they must not change.
@@ -138,7 +171,10 @@ fn a_command_above_the_clusters_level_is_refused_with_both() {
     let command = Command::System(SystemCommand::Barrier);
     assert_eq!(may_write(LEVEL_FIRST, &command), Ok(()));
     let refused = may_write(below, &command).expect_err("refused");
-    assert_eq!(refused.to_string(), "the cluster's level 0 is below the command's level 1");
+    assert_eq!(
+        refused.to_string(),
+        "the cluster's level 0 is below the command's level 1"
+    );
 }
 
 #[test]

@@ -19,7 +19,11 @@ fn applied() -> Store {
     let mut store = Store::default();
     for (at, line) in (1..).zip(ENTRIES.lines()) {
         let (stamp, command) = decode_entry(&upgrade_entry(&bytes(line)).unwrap()).unwrap();
-        store.apply(&Entry { at: LogIndex(at), stamp, command });
+        store.apply(&Entry {
+            at: LogIndex(at),
+            stamp,
+            command,
+        });
     }
     store
 }
@@ -50,7 +54,9 @@ fn the_log_and_the_snapshot_have_the_same_state() {
 /// The chain hash of each server covers the converted bytes, so they must never change.
 #[test]
 fn the_converted_bytes_stay_the_same() {
-    let converted = ENTRIES.lines().map(|line| upgrade_entry(&bytes(line)).unwrap());
+    let converted = ENTRIES
+        .lines()
+        .map(|line| upgrade_entry(&bytes(line)).unwrap());
     let lines: String = converted.map(|entry| hex_lines(&entry)).collect();
     insta::assert_snapshot!(lines);
 }

@@ -12,23 +12,58 @@ fn outcomes() -> Vec<Outcome> {
     let id = SessionId(uuid::Uuid::from_u128(7));
     let text = || "t".to_owned();
     let row = KvRow::new(Tenancy::default(), b"k", b"v", 1, Lock::default(), Index(2));
-    let missing = MissingKv { key: "k".into(), flags: 1, session: text(), index: Index(2) };
+    let missing = MissingKv {
+        key: "k".into(),
+        flags: 1,
+        session: text(),
+        index: Index(2),
+    };
     let results = [
         TxnResult::Kv(row.into()),
         TxnResult::NoKv(missing),
-        TxnResult::Node(NodeRow { node: "n".into(), ..NodeRow::default() }.into()),
-        TxnResult::Service(ServiceRow { id: "s".into(), ..ServiceRow::default() }.into()),
-        TxnResult::Check(CheckRow { id: "c".into(), ..CheckRow::default() }.into()),
+        TxnResult::Node(
+            NodeRow {
+                node: "n".into(),
+                ..NodeRow::default()
+            }
+            .into(),
+        ),
+        TxnResult::Service(
+            ServiceRow {
+                id: "s".into(),
+                ..ServiceRow::default()
+            }
+            .into(),
+        ),
+        TxnResult::Check(
+            CheckRow {
+                id: "c".into(),
+                ..CheckRow::default()
+            }
+            .into(),
+        ),
     ];
-    let txn =
-        |results, errors| Outcome::Txn(Box::new(TxnOutcome { results, uncollected: 0, errors }));
+    let txn = |results, errors| {
+        Outcome::Txn(Box::new(TxnOutcome {
+            results,
+            uncollected: 0,
+            errors,
+        }))
+    };
     let refusals = [
         Refusal::InvalidSession(text()),
         Refusal::MissingSession,
         Refusal::MissingNode,
         Refusal::MissingService,
-        Refusal::UnknownService { service: text(), check: text() },
-        Refusal::OtherNode { other: text(), check: text(), node: text() },
+        Refusal::UnknownService {
+            service: text(),
+            check: text(),
+        },
+        Refusal::OtherNode {
+            other: text(),
+            check: text(),
+            node: text(),
+        },
         Refusal::MissingCheckId(text()),
         Refusal::MissingCheck(text()),
         Refusal::CheckNotPassing(text(), text()),
@@ -37,14 +72,21 @@ fn outcomes() -> Vec<Outcome> {
         Refusal::Level { have: 1, need: 2 },
         Refusal::UnknownLevel(UnknownLevel { level: 2, known: 1 }),
         Refusal::ResultUnknown,
-        Refusal::TooFewServers { running: 1, voters: 2 },
+        Refusal::TooFewServers {
+            running: 1,
+            voters: 2,
+        },
     ];
-    [Outcome::Done, Outcome::Flag(true), Outcome::SessionCreated(id)]
-        .into_iter()
-        .chain(results.map(|result| txn(vec![result], Vec::new())))
-        .chain([txn(Vec::new(), vec![(1, text())])])
-        .chain(refusals.map(Outcome::Refused))
-        .collect()
+    [
+        Outcome::Done,
+        Outcome::Flag(true),
+        Outcome::SessionCreated(id),
+    ]
+    .into_iter()
+    .chain(results.map(|result| txn(vec![result], Vec::new())))
+    .chain([txn(Vec::new(), vec![(1, text())])])
+    .chain(refusals.map(Outcome::Refused))
+    .collect()
 }
 
 /// Snapshots and servers of other versions have these bytes: they must not change.

@@ -21,8 +21,11 @@ use crate::support::hex_lines;
 fn queries(text: &str) -> Vec<Query> {
     let node = || NodeName::from(text);
     let service = || ServiceName::from(text);
-    let read =
-        ServiceRead { service: service(), tags: vec![text.to_owned()], ..ServiceRead::default() };
+    let read = ServiceRead {
+        service: service(),
+        tags: vec![text.to_owned()],
+        ..ServiceRead::default()
+    };
     let filter = Filter::new("Node.Node == a", &INSTANCE).unwrap();
     let catalog = [
         Catalog::Nodes,
@@ -43,7 +46,10 @@ fn queries(text: &str) -> Vec<Query> {
         filter: Some(filter),
         near: Some(node()),
     };
-    let keys = KvQuery::Keys { prefix: text.into(), separator: b"/".to_vec() };
+    let keys = KvQuery::Keys {
+        prefix: text.into(),
+        separator: b"/".to_vec(),
+    };
     let mut queries = vec![
         Query::Kv(KvQuery::Get(text.into())),
         Query::Kv(KvQuery::List(text.into())),
@@ -56,7 +62,9 @@ fn queries(text: &str) -> Vec<Query> {
     queries.extend(catalog.map(|what| Query::Catalog(what.into())));
     queries.extend([
         Query::Catalog(full),
-        Query::Txn(txn::TxnQuery { ops: encode_ops(&[]) }),
+        Query::Txn(txn::TxnQuery {
+            ops: encode_ops(&[]),
+        }),
         Query::ConnectRoots,
         Query::Coordinate(CoordinateQuery::Nodes(None)),
         Query::Coordinate(CoordinateQuery::Node(node(), Some(text.to_owned()))),
@@ -66,7 +74,9 @@ fn queries(text: &str) -> Vec<Query> {
         Query::Catalog(Catalog::VirtualAddress(service()).into()),
         Query::System,
         Query::Summary,
-        Query::TxnBytes(txn::TxnQuery { ops: encode_ops(&[]) }),
+        Query::TxnBytes(txn::TxnQuery {
+            ops: encode_ops(&[]),
+        }),
         Query::FeatureGates,
     ]);
     queries
@@ -74,12 +84,39 @@ fn queries(text: &str) -> Vec<Query> {
 
 fn answers() -> Vec<Answer> {
     let kv = KvRow::new(Tenancy::default(), b"k", b"v", 1, Lock::default(), Index(2)).into();
-    let node = || std::sync::Arc::new(NodeRow { node: "n".into(), ..NodeRow::default() });
-    let service = || std::sync::Arc::new(ServiceRow { id: "s".into(), ..ServiceRow::default() });
-    let check = || std::sync::Arc::new(CheckRow { id: "c".into(), ..CheckRow::default() });
-    let instance = Instance { node: node(), service: service(), checks: vec![check()].into() };
-    let info = NodeInfo { node: node(), services: vec![service()], checks: vec![check()] };
-    let status = InstanceStatus { node: node(), service: service(), status: CheckStatus::Warning };
+    let node = || {
+        std::sync::Arc::new(NodeRow {
+            node: "n".into(),
+            ..NodeRow::default()
+        })
+    };
+    let service = || {
+        std::sync::Arc::new(ServiceRow {
+            id: "s".into(),
+            ..ServiceRow::default()
+        })
+    };
+    let check = || {
+        std::sync::Arc::new(CheckRow {
+            id: "c".into(),
+            ..CheckRow::default()
+        })
+    };
+    let instance = Instance {
+        node: node(),
+        service: service(),
+        checks: vec![check()].into(),
+    };
+    let info = NodeInfo {
+        node: node(),
+        services: vec![service()],
+        checks: vec![check()],
+    };
+    let status = InstanceStatus {
+        node: node(),
+        service: service(),
+        status: CheckStatus::Warning,
+    };
     let left = system::LeftServer {
         server: system::ServerRow::default(),
         reason: system::LeaveReason::Gone,
@@ -92,9 +129,18 @@ fn answers() -> Vec<Answer> {
     };
     let summary = Summary {
         services: 1,
-        nodes: First { total: 1, rows: vec![info.clone()] },
-        instances: First { total: 2, rows: vec![instance.clone()] },
-        keys: First { total: 3, rows: vec![Key::from("k")] },
+        nodes: First {
+            total: 1,
+            rows: vec![info.clone()],
+        },
+        instances: First {
+            total: 2,
+            rows: vec![instance.clone()],
+        },
+        keys: First {
+            total: 3,
+            rows: vec![Key::from("k")],
+        },
     };
     let coordinate = CoordinateRow {
         node: "n".into(),
@@ -122,7 +168,9 @@ fn answers() -> Vec<Answer> {
         Body::Coordinate(vec![coordinate.into()]),
         Body::Autopilot(None),
         Body::Catalog(CatalogBody::InstanceStatuses(vec![status])),
-        Body::Catalog(CatalogBody::Address(Some(std::net::Ipv4Addr::LOCALHOST.into()))),
+        Body::Catalog(CatalogBody::Address(Some(
+            std::net::Ipv4Addr::LOCALHOST.into(),
+        ))),
         Body::System(system.into()),
         Body::Summary(summary.into()),
         Body::Bytes(300),
@@ -139,8 +187,16 @@ fn answers() -> Vec<Answer> {
 }
 
 fn encoded() -> Vec<bytes::Bytes> {
-    let queries = queries("a").into_iter().map(|query| encode_query(&query, &Caller::Anonymous));
-    queries.chain(answers().iter().filter_map(|answer| encode_answer(answer, 1 << 10))).collect()
+    let queries = queries("a")
+        .into_iter()
+        .map(|query| encode_query(&query, &Caller::Anonymous));
+    queries
+        .chain(
+            answers()
+                .iter()
+                .filter_map(|answer| encode_answer(answer, 1 << 10)),
+        )
+        .collect()
 }
 
 /// Servers of other versions have these bytes: they must not change.
@@ -257,7 +313,10 @@ proptest! {
 
 #[test]
 fn a_neighbourhood_keeps_its_encoding() {
-    let around = Neighbourhood { services: ["a".into()].into(), has_callers: true };
+    let around = Neighbourhood {
+        services: ["a".into()].into(),
+        has_callers: true,
+    };
     let bytes = encode_query(&Catalog::Neighbourhood(around).into(), &Caller::Anonymous);
     insta::assert_snapshot!(hex_lines(&bytes), @"0102100101610100000000");
 }

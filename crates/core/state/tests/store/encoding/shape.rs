@@ -55,7 +55,10 @@ impl Types {
     fn add<T: de::DeserializeOwned>(&mut self) {
         let (mut passes, mut before) = (0, self.part_count());
         while passes < PASSES_MAX {
-            let read = T::deserialize(Walk { types: self, found: &RefCell::default() });
+            let read = T::deserialize(Walk {
+                types: self,
+                found: &RefCell::default(),
+            });
             assert!(read.is_ok(), "{:?}", read.err());
             let after = self.part_count();
             passes = if after == before { passes + 1 } else { 0 };
@@ -65,7 +68,11 @@ impl Types {
 
     /// Of types and of their parts. Neither is ever removed or changed.
     fn part_count(&self) -> usize {
-        self.parts.borrow().values().map(|parts| 1 + parts.len()).sum()
+        self.parts
+            .borrow()
+            .values()
+            .map(|parts| 1 + parts.len())
+            .sum()
     }
 
     fn text(&self) -> String {
@@ -229,7 +236,10 @@ impl Walk<'_> {
     }
 
     fn record_parts(self, open: &str, separator: &str, close: &str, parts: &Parts<'_>) {
-        self.record(&format!("{open}{}{close}", parts.type_names().join(separator)));
+        self.record(&format!(
+            "{open}{}{close}",
+            parts.type_names().join(separator)
+        ));
     }
 
     fn record_struct(self, name: &'static str, fields: &[&str], parts: &Parts<'_>) {
@@ -241,7 +251,8 @@ impl Walk<'_> {
 
     /// Call this after reading the variant, which leaves the type of its content in `found`.
     fn record_enum(self, name: &'static str, variants: &[&str], at: usize) {
-        self.types.part(name, at, format!("{}{}", variants[at], self.found.take()));
+        self.types
+            .part(name, at, format!("{}{}", variants[at], self.found.take()));
         self.record(name);
     }
 
@@ -260,13 +271,20 @@ struct Parts<'w> {
 
 impl<'w> Parts<'w> {
     fn new(types: &'w Types, length: usize) -> Parts<'w> {
-        Parts { types, found: vec![RefCell::default(); length], read_count: 0 }
+        Parts {
+            types,
+            found: vec![RefCell::default(); length],
+            read_count: 0,
+        }
     }
 
     fn next_walk(&mut self) -> Option<Walk<'_>> {
         let found = self.found.get(self.read_count)?;
         self.read_count += 1;
-        Some(Walk { types: self.types, found })
+        Some(Walk {
+            types: self.types,
+            found,
+        })
     }
 
     fn next<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
@@ -277,12 +295,17 @@ impl<'w> Parts<'w> {
     }
 
     fn type_names(&self) -> Vec<String> {
-        self.found[..self.read_count].iter().map(|found| found.borrow().clone()).collect()
+        self.found[..self.read_count]
+            .iter()
+            .map(|found| found.borrow().clone())
+            .collect()
     }
 
     fn with_names(&self, fields: &[&str]) -> Vec<String> {
         let pairs = fields.iter().zip(self.type_names());
-        pairs.map(|(field, type_name)| format!("{field} {type_name}")).collect()
+        pairs
+            .map(|(field, type_name)| format!("{field} {type_name}"))
+            .collect()
     }
 }
 
@@ -308,7 +331,8 @@ impl<'de> de::MapAccess<'de> for &mut Parts<'_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        self.next(seed)?.ok_or_else(|| de::Error::custom("a key without a value"))
+        self.next(seed)?
+            .ok_or_else(|| de::Error::custom("a key without a value"))
     }
 }
 

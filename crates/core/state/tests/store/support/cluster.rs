@@ -22,16 +22,27 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new() -> Cluster {
-        let mut cluster = Cluster { pause_ms: 1000, ..Cluster::default() };
+        let mut cluster = Cluster {
+            pause_ms: 1000,
+            ..Cluster::default()
+        };
         cluster.run(Command::System(SystemCommand::Level(LEVEL_HISTORY)));
         cluster
     }
 
     pub fn run(&mut self, command: Command) -> Outcome {
         let at = LogIndex(self.store.at().0 + 1);
-        let (wall_ms, reason) = (self.store.stamp_ms() + self.pause_ms, format!("entry {}", at.0));
+        let (wall_ms, reason) = (
+            self.store.stamp_ms() + self.pause_ms,
+            format!("entry {}", at.0),
+        );
         let source = Source::Client([10, 0, 0, 1].into());
-        let stamp = Stamp { wall_ms, source, reason, ..Stamp::default() };
+        let stamp = Stamp {
+            wall_ms,
+            source,
+            reason,
+            ..Stamp::default()
+        };
         let outcome = self.store.apply(&Entry { at, stamp, command }).outcome;
         self.store = restored(&self.store);
         outcome
@@ -43,7 +54,9 @@ impl Cluster {
     }
 
     pub fn read<T: Clone>(&self, typed: TypedQuery<T, Query>) -> T {
-        (typed.rows)(&self.store.view().body(&typed.query, &self.rights)).unwrap().clone()
+        (typed.rows)(&self.store.view().body(&typed.query, &self.rights))
+            .unwrap()
+            .clone()
     }
 
     pub fn keys(&self) -> String {
@@ -68,11 +81,21 @@ pub fn rights(prefixes: &[(&str, Access)]) -> Rights {
         name: name.into(),
         access,
     };
-    let policy = NamedRules { name: "p".into(), rules: prefixes.iter().map(rule).collect() };
-    let rules = TokenRules { policies: vec![policy], ..TokenRules::none(false) };
+    let policy = NamedRules {
+        name: "p".into(),
+        rules: prefixes.iter().map(rule).collect(),
+    };
+    let rules = TokenRules {
+        policies: vec![policy],
+        ..TokenRules::none(false)
+    };
     Resolver::new(AclSettings::default()).compile(&"token".into(), rules)
 }
 
 pub fn set(key: &str, value: &str) -> KvCommand {
-    KvCommand::Set(KvSet { key: key.into(), value: value.to_owned().into(), flags: 0 })
+    KvCommand::Set(KvSet {
+        key: key.into(),
+        value: value.to_owned().into(),
+        flags: 0,
+    })
 }

@@ -15,7 +15,13 @@ pub fn fresh() -> Store {
 
 pub fn apply(store: &mut Store, command: Command) -> Vec<Event> {
     let at = LogIndex(store.at().0 + 1);
-    store.apply(&Entry { at, stamp: Stamp::default(), command }).events
+    store
+        .apply(&Entry {
+            at,
+            stamp: Stamp::default(),
+            command,
+        })
+        .events
 }
 
 /// True if one of the events ends a wait on these topics.
@@ -28,7 +34,9 @@ pub fn wakes(events: &[Event], topics: &[Topic]) -> bool {
     };
     let mut found = false;
     for event in events {
-        touched(event, |woken| found |= topics.iter().any(|topic| covers(topic, &woken)));
+        touched(event, |woken| {
+            found |= topics.iter().any(|topic| covers(topic, &woken))
+        });
     }
     found
 }
@@ -46,12 +54,19 @@ pub fn restore(snapshot: &[u8]) -> Result<Store, RestoreError> {
 
 pub fn snapshot_bytes(store: &Store) -> Vec<u8> {
     let mut bytes = Vec::new();
-    store.view().records().for_each(|record| record.put(&mut bytes));
+    store
+        .view()
+        .records()
+        .for_each(|record| record.put(&mut bytes));
     bytes
 }
 
 /// Bytes as hexadecimal digits, in lines of 40 bytes. Tests compare them with earlier ones.
 pub fn hex_lines(bytes: &[u8]) -> String {
-    let line = |line: &[u8]| line.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let line = |line: &[u8]| {
+        line.iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<String>()
+    };
     bytes.chunks(40).map(|bytes| line(bytes) + "\n").collect()
 }

@@ -87,7 +87,11 @@ fn session_command() -> impl Strategy<Value = SessionCommand> {
         name: String::new(),
         node,
         lock_delay_ns: 1,
-        behavior: if delete { Behavior::Delete } else { Behavior::Release },
+        behavior: if delete {
+            Behavior::Delete
+        } else {
+            Behavior::Release
+        },
         ttl: String::new(),
         ttl_ms: 0,
         node_checks: check.then(|| vec!["c0".into()]),
@@ -101,7 +105,11 @@ fn session_command() -> impl Strategy<Value = SessionCommand> {
 
 fn node_row() -> impl Strategy<Value = NodeRow> {
     (node_name(), 0..3_u8, 0..2_u8, meta()).prop_map(|(node, id, address, meta)| NodeRow {
-        id: if id == 0 { String::new() } else { format!("id-{id}") },
+        id: if id == 0 {
+            String::new()
+        } else {
+            format!("id-{id}")
+        },
         node,
         address: format!("10.0.0.{address}"),
         datacenter: "dc1".to_owned(),
@@ -114,13 +122,27 @@ fn node_row() -> impl Strategy<Value = NodeRow> {
 }
 
 fn service_row() -> impl Strategy<Value = ServiceRow> {
-    let row = (0..3_u8, service_name(), 0..3_i64, 0..3_u8, vec(any::<bool>(), 0..2));
+    let row = (
+        0..3_u8,
+        service_name(),
+        0..3_i64,
+        0..3_u8,
+        vec(any::<bool>(), 0..2),
+    );
     row.prop_map(|(id, service, port, mesh, tags)| ServiceRow {
         id: format!("s{id}").into(),
         service,
         port,
-        kind: if mesh == 1 { KIND_CONNECT_PROXY.into() } else { "".into() },
-        proxy_destination: if mesh == 1 { "db".into() } else { ServiceName::default() },
+        kind: if mesh == 1 {
+            KIND_CONNECT_PROXY.into()
+        } else {
+            "".into()
+        },
+        proxy_destination: if mesh == 1 {
+            "db".into()
+        } else {
+            ServiceName::default()
+        },
         connect_native: mesh == 2,
         tags: Some(tags.iter().map(ToString::to_string).collect()),
         ..ServiceRow::default()
@@ -131,12 +153,19 @@ fn check_row() -> impl Strategy<Value = CheckRow> {
     let row = (0..3_u8, option::of(0..3_u8), 0..4_u8, 0..2_u8);
     row.prop_map(|(id, service, status, output)| CheckRow {
         node: NodeName::default(),
-        id: if id == 2 { "serfHealth".into() } else { format!("c{id}").into() },
+        id: if id == 2 {
+            "serfHealth".into()
+        } else {
+            format!("c{id}").into()
+        },
         name: "".into(),
         status: ["passing", "warning", "critical", "purple"][usize::from(status)].into(),
         notes: "".into(),
         output: output.to_string(),
-        service_id: service.map(|id| format!("s{id}")).unwrap_or_default().into(),
+        service_id: service
+            .map(|id| format!("s{id}"))
+            .unwrap_or_default()
+            .into(),
         service_name: ServiceName::default(),
         service_tags: None,
         changes: Default::default(),
@@ -150,9 +179,19 @@ fn check_row() -> impl Strategy<Value = CheckRow> {
 }
 
 fn catalog_command() -> impl Strategy<Value = CatalogCommand> {
-    let register = (node_row(), any::<bool>(), option::of(service_row()), vec(check_row(), 0..3))
+    let register = (
+        node_row(),
+        any::<bool>(),
+        option::of(service_row()),
+        vec(check_row(), 0..3),
+    )
         .prop_map(|(node, skip_node_update, service, checks)| {
-            let register = Register { node, skip_node_update, service, checks };
+            let register = Register {
+                node,
+                skip_node_update,
+                service,
+                checks,
+            };
             CatalogCommand::Register(Box::new(register))
         });
     let deregister = (node_name(), option::of(0..3_u8), option::of(0..3_u8)).prop_map(
@@ -197,8 +236,15 @@ fn txn_op() -> impl Strategy<Value = TxnOp> {
 
 fn coordinate_command() -> impl Strategy<Value = Vec<CoordinateRow>> {
     let update = (node_name(), 0..2_u8).prop_map(|(node, error)| {
-        let coordinate = Coordinate { error: f64::from(error), ..Coordinate::default() };
-        CoordinateRow { node, segment: String::new(), coordinate }
+        let coordinate = Coordinate {
+            error: f64::from(error),
+            ..Coordinate::default()
+        };
+        CoordinateRow {
+            node,
+            segment: String::new(),
+            coordinate,
+        }
     });
     vec(update, 0..3)
 }
@@ -256,18 +302,28 @@ pub fn command() -> BoxedStrategy<Command> {
 pub fn origin() -> impl Strategy<Value = Origin> {
     (0..3_u64, 1..12_u64, 0..8_u64).prop_map(|(process, sequence, pending)| {
         let answered = sequence.saturating_sub(1 + pending);
-        Origin { process, sequence, answered }
+        Origin {
+            process,
+            sequence,
+            answered,
+        }
     })
 }
 
 /// Queries of every kind for the rows of the commands above.
 pub fn queries() -> Vec<Query> {
-    let racks = [BTreeMap::new(), BTreeMap::from([("rack".to_owned(), "1".to_owned())])];
+    let racks = [
+        BTreeMap::new(),
+        BTreeMap::from([("rack".to_owned(), "1".to_owned())]),
+    ];
     let mut all = vec![Query::Session(SessionQuery::List), Query::Autopilot];
     for key in KEYS.map(Key::from) {
         all.push(Query::Kv(KvQuery::Get(key.clone())));
         all.push(Query::Kv(KvQuery::List(key.clone())));
-        all.push(Query::Kv(KvQuery::Keys { prefix: key, separator: b"/".to_vec() }));
+        all.push(Query::Kv(KvQuery::Keys {
+            prefix: key,
+            separator: b"/".to_vec(),
+        }));
     }
     for node in NODES.map(NodeName::from) {
         all.push(Query::Session(SessionQuery::Node(node.clone())));
@@ -276,7 +332,10 @@ pub fn queries() -> Vec<Query> {
     }
     for meta in racks {
         let mut push = |what: Catalog| {
-            let query = CatalogQuery { node_meta: meta.clone(), ..what.into() };
+            let query = CatalogQuery {
+                node_meta: meta.clone(),
+                ..what.into()
+            };
             all.push(Query::Catalog(query));
         };
         push(Catalog::Nodes);
@@ -289,20 +348,34 @@ pub fn queries() -> Vec<Query> {
             push(Catalog::VirtualAddress(service.clone()));
             for (passing, connect) in [(false, false), (true, false), (false, true)] {
                 let (service, tags) = (service.clone(), Vec::new());
-                let read = ServiceRead { service, tags, passing, connect };
+                let read = ServiceRead {
+                    service,
+                    tags,
+                    passing,
+                    connect,
+                };
                 push(Catalog::Service(read.clone()));
                 push(Catalog::ServiceStatus(read));
             }
         }
     }
     all.push(Query::System);
-    all.push(Query::Catalog(Catalog::Address(std::net::Ipv4Addr::new(10, 0, 0, 1).into()).into()));
+    all.push(Query::Catalog(
+        Catalog::Address(std::net::Ipv4Addr::new(10, 0, 0, 1).into()).into(),
+    ));
     all.extend(filtered());
     all.push(Query::Coordinate(CoordinateQuery::Nodes(None)));
-    for what in [Catalog::NodeInfos, Catalog::NodeInfo("n1".into()), Catalog::Dump] {
+    for what in [
+        Catalog::NodeInfos,
+        Catalog::NodeInfo("n1".into()),
+        Catalog::Dump,
+    ] {
         all.push(Query::Catalog(what.into()));
     }
-    let around = Neighbourhood { services: ["web".into()].into(), has_callers: true };
+    let around = Neighbourhood {
+        services: ["web".into()].into(),
+        has_callers: true,
+    };
     all.push(Query::Catalog(Catalog::Neighbourhood(around).into()));
     all
 }
@@ -316,12 +389,36 @@ fn filtered() -> Vec<Query> {
     };
     vec![
         narrowed(service("web"), "Node.Meta.rack == 1", &filter::INSTANCE),
-        narrowed(service("web"), "not Checks.Status == critical", &filter::INSTANCE),
-        narrowed(service("db"), "NodeMeta.rack == 1 or ServicePort != 1", &filter::SERVICE_NODE),
-        narrowed(Catalog::Services.into(), "NodeMeta.rack == 1", &filter::SERVICE_NODE),
+        narrowed(
+            service("web"),
+            "not Checks.Status == critical",
+            &filter::INSTANCE,
+        ),
+        narrowed(
+            service("db"),
+            "NodeMeta.rack == 1 or ServicePort != 1",
+            &filter::SERVICE_NODE,
+        ),
+        narrowed(
+            Catalog::Services.into(),
+            "NodeMeta.rack == 1",
+            &filter::SERVICE_NODE,
+        ),
         narrowed(Catalog::Nodes.into(), "Meta.rack == 1", &filter::NODE),
-        narrowed(Catalog::Node("n1".into()).into(), "Port == 1", &filter::NODE_SERVICE),
-        narrowed(Catalog::State("any".to_owned()).into(), "ServiceName == web", &filter::CHECK),
-        narrowed(Catalog::NodeInfos.into(), "Services.Port == 1", &filter::NODE_INFO),
+        narrowed(
+            Catalog::Node("n1".into()).into(),
+            "Port == 1",
+            &filter::NODE_SERVICE,
+        ),
+        narrowed(
+            Catalog::State("any".to_owned()).into(),
+            "ServiceName == web",
+            &filter::CHECK,
+        ),
+        narrowed(
+            Catalog::NodeInfos.into(),
+            "Services.Port == 1",
+            &filter::NODE_INFO,
+        ),
     ]
 }

@@ -43,10 +43,21 @@ fn a_server_that_left_stays_listed_until_it_comes_back() {
         (leave(4, Pruned), true, vec![]),
     ] {
         let at = LogIndex(store.at().0 + 1);
-        let entry = Entry { at, stamp: Stamp::default(), command: Command::System(command) };
-        assert_eq!(store.apply(&entry).outcome, Outcome::Flag(is_changed), "{entry:?}");
+        let entry = Entry {
+            at,
+            stamp: Stamp::default(),
+            command: Command::System(command),
+        };
+        assert_eq!(
+            store.apply(&entry).outcome,
+            Outcome::Flag(is_changed),
+            "{entry:?}"
+        );
         let listed = store.view();
-        assert!(listed.left_servers().map(|row| row.server.raft_id).eq(left), "{entry:?}");
+        assert!(
+            listed.left_servers().map(|row| row.server.raft_id).eq(left),
+            "{entry:?}"
+        );
     }
 }
 
@@ -63,25 +74,56 @@ fn gates_change_only_if_the_condition_holds() {
         ("b", false, Operator, None, true, 6),
         ("a", false, Operator, Some(6), true, 7),
     ] {
-        let gates = [(name.to_owned(), is_enabled)].into_iter().filter(|gate| !gate.0.is_empty());
-        let set = FeatureGatesSet { gates: gates.collect(), source, cas: cas.map(Index) };
+        let gates = [(name.to_owned(), is_enabled)]
+            .into_iter()
+            .filter(|gate| !gate.0.is_empty());
+        let set = FeatureGatesSet {
+            gates: gates.collect(),
+            source,
+            cas: cas.map(Index),
+        };
         let command = Command::System(SystemCommand::FeatureGates(set.into()));
         let at = LogIndex(store.at().0 + 1);
-        let entry = Entry { at, stamp: Stamp::default(), command };
-        assert_eq!(store.apply(&entry).outcome, Outcome::Flag(outcome), "{entry:?}");
-        assert_eq!(store.view().feature_gates().map(|policy| policy.index), Some(Index(index)));
+        let entry = Entry {
+            at,
+            stamp: Stamp::default(),
+            command,
+        };
+        assert_eq!(
+            store.apply(&entry).outcome,
+            Outcome::Flag(outcome),
+            "{entry:?}"
+        );
+        assert_eq!(
+            store.view().feature_gates().map(|policy| policy.index),
+            Some(Index(index))
+        );
     }
     let view = store.view();
-    let on = view.feature_gates().unwrap().gates.iter().filter(|(_, gate)| gate.is_enabled);
-    assert_eq!((on.count(), view.feature_gates().unwrap().gates.len()), (0, 2));
+    let on = view
+        .feature_gates()
+        .unwrap()
+        .gates
+        .iter()
+        .filter(|(_, gate)| gate.is_enabled);
+    assert_eq!(
+        (on.count(), view.feature_gates().unwrap().gates.len()),
+        (0, 2)
+    );
 }
 
 #[test]
 fn a_node_has_at_most_one_server() {
     use SystemCommand::{PutServer, RemoveServer};
     let mut store = Store::default();
-    let moved = ServerRow { address: "10.0.0.9:8300".to_owned(), ..server(3, 1) };
-    let renamed = ServerRow { name: "other".into(), ..server(7, 3) };
+    let moved = ServerRow {
+        address: "10.0.0.9:8300".to_owned(),
+        ..server(3, 1)
+    };
+    let renamed = ServerRow {
+        name: "other".into(),
+        ..server(7, 3)
+    };
     for (command, is_changed, raft_ids) in [
         (PutServer(server(9, 1).into()), true, vec![9]),
         (PutServer(server(9, 1).into()), false, vec![9]),
@@ -91,22 +133,53 @@ fn a_node_has_at_most_one_server() {
         (RemoveServer(9), false, vec![3, 5]),
         (PutServer(renamed.clone().into()), true, vec![3, 5, 7]),
         // One has the name of the server 5, the other the address of the server 7.
-        (PutServer(ServerRow { name: "n2".into(), ..server(6, 4) }.into()), true, vec![3, 6, 7]),
         (
-            PutServer(ServerRow { address: renamed.address, ..server(8, 5) }.into()),
+            PutServer(
+                ServerRow {
+                    name: "n2".into(),
+                    ..server(6, 4)
+                }
+                .into(),
+            ),
+            true,
+            vec![3, 6, 7],
+        ),
+        (
+            PutServer(
+                ServerRow {
+                    address: renamed.address,
+                    ..server(8, 5)
+                }
+                .into(),
+            ),
             true,
             vec![3, 6, 8],
         ),
         (RemoveServer(6), true, vec![3, 8]),
     ] {
         let at = LogIndex(store.at().0 + 1);
-        let entry = Entry { at, stamp: Stamp::default(), command: Command::System(command) };
+        let entry = Entry {
+            at,
+            stamp: Stamp::default(),
+            command: Command::System(command),
+        };
         let applied = store.apply(&entry);
         let view = store.view();
         assert_eq!(applied.outcome, Outcome::Flag(is_changed), "{entry:?}");
-        assert_eq!(applied.events.contains(&Event::System), is_changed, "{entry:?}");
-        assert_eq!(view.system().index == applied.index, is_changed, "{entry:?}");
-        assert!(view.servers().map(|row| row.raft_id).eq(raft_ids), "{entry:?}");
+        assert_eq!(
+            applied.events.contains(&Event::System),
+            is_changed,
+            "{entry:?}"
+        );
+        assert_eq!(
+            view.system().index == applied.index,
+            is_changed,
+            "{entry:?}"
+        );
+        assert!(
+            view.servers().map(|row| row.raft_id).eq(raft_ids),
+            "{entry:?}"
+        );
     }
     assert_eq!(store.view().server(3), Some(&moved));
     assert_eq!(store.view().server(5), None);

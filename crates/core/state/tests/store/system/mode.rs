@@ -9,7 +9,13 @@ use crate::support::restored;
 
 fn apply(store: &mut Store, command: Command) -> Outcome {
     let at = LogIndex(store.at().0 + 1);
-    store.apply(&Entry { at, stamp: Stamp::default(), command }).outcome
+    store
+        .apply(&Entry {
+            at,
+            stamp: Stamp::default(),
+            command,
+        })
+        .outcome
 }
 
 #[test]
@@ -25,7 +31,10 @@ fn a_repeated_change_does_nothing_and_standby_offers_no_withdrawn_server() {
         (Serving, false, Serving),
     ] {
         let outcome = apply(&mut store, Command::System(SystemCommand::Mode(wanted)));
-        assert_eq!((outcome, store.view().mode()), (Outcome::Flag(is_changed), Some(expected)));
+        assert_eq!(
+            (outcome, store.view().mode()),
+            (Outcome::Flag(is_changed), Some(expected))
+        );
     }
 }
 
@@ -34,9 +43,17 @@ fn the_mode_outlasts_a_restore_and_a_snapshot_and_is_in_no_backup() {
     let mut store = Store::default();
     apply(&mut store, Command::System(SystemCommand::Mode(Withdrawn)));
     assert_eq!(store.view().backup_rows().count(), 0);
-    let finish = BackupCommand::Finish { id: 1, bytes: 0, scope: RestoreScope::All(Index(70)) };
+    let finish = BackupCommand::Finish {
+        id: 1,
+        bytes: 0,
+        scope: RestoreScope::All(Index(70)),
+    };
     assert_eq!(apply(&mut store, Command::Backup(finish)), Outcome::Done);
 
-    let expected = ModeRow { mode: Withdrawn, index: Index(1), restored_backup: Some(Index(70)) };
+    let expected = ModeRow {
+        mode: Withdrawn,
+        index: Index(1),
+        restored_backup: Some(Index(70)),
+    };
     assert_eq!(restored(&store).view().mode_row(), Some(expected));
 }

@@ -10,8 +10,14 @@ use tribune_state::{Command, Entry, Index, LogIndex, OtherFields, Outcome, Stamp
 fn run(store: &mut Store, ops: Vec<TxnOp>) -> String {
     let at = LogIndex(store.at().0 + 1);
     let command = Command::Txn(TxnCommand { ops });
-    let applied = store.apply(&Entry { at, stamp: Stamp::default(), command });
-    let Outcome::Txn(outcome) = applied.outcome else { panic!("not a transaction") };
+    let applied = store.apply(&Entry {
+        at,
+        stamp: Stamp::default(),
+        command,
+    });
+    let Outcome::Txn(outcome) = applied.outcome else {
+        panic!("not a transaction")
+    };
     let results = outcome.results.iter().map(|result| match result {
         TxnResult::Node(row) => format!("node {} {}", row.node, row.modify_index.0),
         TxnResult::Service(row) => format!("service {} {}", row.id, row.modify_index.0),
@@ -76,14 +82,32 @@ fn every_verb_answers_as_recorded() {
     let script = [
         (vec![Node(Set, node("t1", 0))], "node t1 1"),
         (vec![Node(Cas, node("t1", 1))], "node t1 2"),
-        (vec![Node(Cas, node("t1", 1))], "0: failed to set node \"t1\", index is stale"),
-        (vec![Node(Get, node("none", 0))], "0: node \"none\" doesn't exist"),
+        (
+            vec![Node(Cas, node("t1", 1))],
+            "0: failed to set node \"t1\", index is stale",
+        ),
+        (
+            vec![Node(Get, node("none", 0))],
+            "0: node \"none\" doesn't exist",
+        ),
         (vec![Node(Set, node("", 0))], "0: Must provide node"),
         (vec![Node(Delete, node("none", 0))], ""),
-        (vec![Node(DeleteCas, node("t1", 1))], "0: failed to delete node \"t1\", index is stale"),
-        (vec![Service(Set, "t1".into(), service("s1", "tx", 0))], "service s1 8"),
-        (vec![Service(Get, "t1".into(), service("s1", "", 0))], "service s1 8"),
-        (vec![Service(Cas, "t1".into(), service("s1", "tx", 8))], "service s1 10"),
+        (
+            vec![Node(DeleteCas, node("t1", 1))],
+            "0: failed to delete node \"t1\", index is stale",
+        ),
+        (
+            vec![Service(Set, "t1".into(), service("s1", "tx", 0))],
+            "service s1 8",
+        ),
+        (
+            vec![Service(Get, "t1".into(), service("s1", "", 0))],
+            "service s1 8",
+        ),
+        (
+            vec![Service(Cas, "t1".into(), service("s1", "tx", 8))],
+            "service s1 10",
+        ),
         (
             vec![Service(Cas, "t1".into(), service("s1", "tx", 1))],
             "0: failed to set service \"s1\" on node \"t1\", index is stale",
@@ -92,12 +116,18 @@ fn every_verb_answers_as_recorded() {
             vec![Service(Get, "t1".into(), service("none", "", 0))],
             "0: service \"none\" on node \"t1\" doesn't exist",
         ),
-        (vec![Service(Set, "none".into(), service("", "tx", 0))], "0: Missing node registration"),
+        (
+            vec![Service(Set, "none".into(), service("", "tx", 0))],
+            "0: Missing node registration",
+        ),
         (
             vec![Service(Delete, "t1".into(), service("s1", "", 0))],
             "0: Must provide service name (Service.Service) when service ID is provided",
         ),
-        (vec![Check(Set, check("t1", "c", "s1", 0))], "check c critical"),
+        (
+            vec![Check(Set, check("t1", "c", "s1", 0))],
+            "check c critical",
+        ),
         (
             vec![Check(Cas, check("t1", "c", "s1", 1))],
             "0: failed to set check \"c\" on node \"t1\", index is stale",
@@ -106,14 +136,29 @@ fn every_verb_answers_as_recorded() {
             vec![Check(Get, check("t1", "none", "", 0))],
             "0: check \"none\" on node \"t1\" doesn't exist",
         ),
-        (vec![Check(Set, check("none", "c", "", 0))], "0: Missing node registration"),
-        (vec![Check(Set, check("t1", "c2", "no", 0))], "0: Missing service registration"),
+        (
+            vec![Check(Set, check("none", "c", "", 0))],
+            "0: Missing node registration",
+        ),
+        (
+            vec![Check(Set, check("t1", "c2", "no", 0))],
+            "0: Missing service registration",
+        ),
         (
             vec![Check(DeleteCas, check("t1", "c", "", 1))],
             "0: failed to delete check \"c\" on node \"t1\", index is stale",
         ),
-        (vec![Check(DeleteCas, check("t1", "c", "", 15)), Node(Delete, node("t1", 0))], ""),
-        (vec![Node(Get, node("t1", 0))], "0: node \"t1\" doesn't exist"),
+        (
+            vec![
+                Check(DeleteCas, check("t1", "c", "", 15)),
+                Node(Delete, node("t1", 0)),
+            ],
+            "",
+        ),
+        (
+            vec![Node(Get, node("t1", 0))],
+            "0: node \"t1\" doesn't exist",
+        ),
     ];
     for (n, (ops, expected)) in script.into_iter().enumerate() {
         assert_eq!(run(&mut store, ops), expected, "step {}", n + 1);
@@ -132,13 +177,19 @@ fn absent_rows_answer_as_recorded() {
             vec![Check(DeleteCas, check("n9", "c", "", 0))],
             "0: failed to delete check \"c\" on node \"n9\", index is stale",
         ),
-        (vec![Node(DeleteCas, node("n1", 0))], "0: failed to delete node \"n1\", index is stale"),
+        (
+            vec![Node(DeleteCas, node("n1", 0))],
+            "0: failed to delete node \"n1\", index is stale",
+        ),
         (vec![Node(Cas, node("n1", 0))], "node n1 4"),
         (
             vec![Service(DeleteCas, "n1".into(), service("w1", "w", 0))],
             "0: failed to delete service \"w1\" on node \"n1\", index is stale",
         ),
-        (vec![Service(Set, "n1".into(), service("", "w", 0))], "service w 6"),
+        (
+            vec![Service(Set, "n1".into(), service("", "w", 0))],
+            "service w 6",
+        ),
         (
             vec![Service(Get, "n1".into(), service("", "w", 0))],
             "0: service \"\" on node \"n1\" doesn't exist",

@@ -77,15 +77,23 @@ impl Clients {
 
     /// Closes their own connections to instances that have been idle for too long.
     pub fn close_unused(&self) {
-        self.all.borrow().values().for_each(|client| client.own_upstreams.close_unused());
+        self.all
+            .borrow()
+            .values()
+            .for_each(|client| client.own_upstreams.close_unused());
     }
 
     /// Ends those that have been idle for longest.
     pub fn give_way(&self) {
         let all = self.all.borrow();
-        let mut idle: Vec<_> = all.values().filter(|client| client.can_give_way()).collect();
+        let mut idle: Vec<_> = all
+            .values()
+            .filter(|client| client.can_give_way())
+            .collect();
         idle.sort_unstable_by_key(|client| client.last_at.get());
-        idle.iter().take(GIVE_WAY_MAX).for_each(|client| client.gives_way.notify_one());
+        idle.iter()
+            .take(GIVE_WAY_MAX)
+            .for_each(|client| client.gives_way.notify_one());
     }
 }
 
@@ -123,7 +131,12 @@ impl Client {
     pub fn info(&self, settings: &LoadBalancer) -> ClientInfo<'_> {
         let address = self.address.ip().to_canonical();
         let (is_trusted, has_tls) = (settings.trusts(address), self.has_tls);
-        ClientInfo { address, is_trusted, has_tls, last: &self.forwarded }
+        ClientInfo {
+            address,
+            is_trusted,
+            has_tls,
+            last: &self.forwarded,
+        }
     }
 
     /// Completes when the router denies this connection.

@@ -51,7 +51,10 @@ impl ClientIo {
         let mut requests = RequestLines::new(Reader::Proxy);
         ClientIo {
             stream,
-            encoded: requests.encode(begun).unwrap_or_else(|| begun.to_vec()).into(),
+            encoded: requests
+                .encode(begun)
+                .unwrap_or_else(|| begun.to_vec())
+                .into(),
             requests,
             link,
             sending: Bytes::new(),
@@ -116,7 +119,11 @@ impl ClientIo {
     /// First the instance learns of a half close, and later the request ends.
     fn half_close_wait(&self) -> Duration {
         let first = HALF_CLOSE_DELAY.min(self.half_close_timeout / 2);
-        if self.link.has_half_closed() { self.half_close_timeout - first } else { first }
+        if self.link.has_half_closed() {
+            self.half_close_timeout - first
+        } else {
+            first
+        }
     }
 
     /// Reads the rest of a request. If a connection closes before that, the system of the client
@@ -124,7 +131,10 @@ impl ClientIo {
     fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (until, silence) = self.rest.get_or_insert_with(|| {
             let until = self.answered_at.unwrap_or_else(Instant::now) + self.discard_timeout;
-            (until, Box::pin(sleep_until(until.min(Instant::now() + DISCARD_SILENCE_MAX))))
+            (
+                until,
+                Box::pin(sleep_until(until.min(Instant::now() + DISCARD_SILENCE_MAX))),
+            )
         });
         let mut buffer = [0; 8 << 10];
         while self.requests.is_inside() && silence.as_mut().poll(context).is_pending() {
@@ -132,7 +142,9 @@ impl ClientIo {
             match ready!(Pin::new(&mut self.stream).poll_read(context, &mut read)) {
                 Ok(()) if !read.filled().is_empty() => {
                     self.requests.encode(read.filled());
-                    silence.as_mut().reset((Instant::now() + DISCARD_SILENCE_MAX).min(*until));
+                    silence
+                        .as_mut()
+                        .reset((Instant::now() + DISCARD_SILENCE_MAX).min(*until));
                 }
                 // The client is gone.
                 _ => break,
@@ -165,7 +177,9 @@ impl AsyncRead for ClientIo {
                 this.link.has_ended.store(true, Relaxed);
                 return this.poll_half_close(context).map(Ok);
             }
-            let Some(encoded) = this.requests.encode(read) else { return Poll::Ready(Ok(())) };
+            let Some(encoded) = this.requests.encode(read) else {
+                return Poll::Ready(Ok(()));
+            };
             buffer.set_filled(before);
             this.encoded = encoded.into();
         }
@@ -219,18 +233,26 @@ impl AsyncWrite for ClientIo {
         let this = self.get_mut();
         if !this.has_shut_down {
             this.link.is_writing.store(true, Relaxed);
-            this.has_shut_down = Pin::new(&mut this.stream).poll_shutdown(context)?.is_ready();
+            this.has_shut_down = Pin::new(&mut this.stream)
+                .poll_shutdown(context)?
+                .is_ready();
         }
         if this.has_shut_down {
             this.link.is_writing.store(false, Relaxed);
             // hyper shuts down only without an error, but also at the end of the client's side.
-            this.link.needs_reset.fetch_and(this.link.is_busy(), Relaxed);
+            this.link
+                .needs_reset
+                .fetch_and(this.link.is_busy(), Relaxed);
         }
         // Meanwhile, since many clients read only after they have sent everything.
         if this.requests.is_inside() {
             ready!(this.poll_rest(context));
         }
-        if this.has_shut_down { Poll::Ready(Ok(())) } else { Poll::Pending }
+        if this.has_shut_down {
+            Poll::Ready(Ok(()))
+        } else {
+            Poll::Pending
+        }
     }
 }
 
@@ -250,11 +272,16 @@ mod tests {
     #[tokio::test]
     async fn an_interim_answer_never_comes_after_the_last_one() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
         let (stream, _) = listener.accept().await.unwrap();
         let (link, limits) = (Arc::<Http1Link>::default(), Limits::default());
-        let stream =
-            Either::Left(crate::proxy::Socket::new(stream, limits.dead_peer_timeout, None));
+        let stream = Either::Left(crate::proxy::Socket::new(
+            stream,
+            limits.dead_peer_timeout,
+            None,
+        ));
         let mut client_io = ClientIo::new(stream, &[], link.clone(), &limits);
         // The client does not read, and gets another answer after this one.
         while client_io.write(&[b'x'; 64 << 10]).now_or_never().is_some() {}

@@ -56,11 +56,16 @@ pub async fn serve(
     let stream = TokioIo::new(ClientIo::new(stream, begun, link.clone(), limits));
     let service = service_fn(|request| {
         link.set_answering(true);
-        let open = OpenRequest { link: link.clone(), counted: ClientRequest::begin(client) };
+        let open = OpenRequest {
+            link: link.clone(),
+            counted: ClientRequest::begin(client),
+        };
         answer(worker.clone(), open, request)
     });
     let mut server = Builder::new();
-    server.header_read_timeout(None).max_buf_size(limits.max_header_bytes as usize);
+    server
+        .header_read_timeout(None)
+        .max_buf_size(limits.max_header_bytes as usize);
     // With any number, hyper allocates for each request.
     if limits.max_headers != Limits::default().max_headers {
         server.max_headers(limits.max_headers as usize);
@@ -70,7 +75,15 @@ pub async fn serve(
     // Closing an idle connection could cross a request that the client cannot repeat. So nothing
     // waits for the retirement here: `answer` ends a retired connection with its next response.
     let never_retired = pending();
-    Ok(until_end(connection, end, |_| link.is_busy(), never_retired, worker, client).await?)
+    Ok(until_end(
+        connection,
+        end,
+        |_| link.is_busy(),
+        never_retired,
+        worker,
+        client,
+    )
+    .await?)
 }
 
 async fn answer(
@@ -85,11 +98,19 @@ async fn answer(
         request.map(|body| RequestBody::new(Source::Http1(body), &client.limits, &client.last_at));
     // In a box, so that an idle connection does not hold this memory.
     let answering = Box::pin(worker.answer(request, client, Way::Http1(link)));
-    let Answer { mut response, exchange, deadline, ends_connection, .. } = answering.await;
+    let Answer {
+        mut response,
+        exchange,
+        deadline,
+        ends_connection,
+        ..
+    } = answering.await;
     link.end_interim();
     let is_last = worker.shared.stop.is_cancelled() || client.probe.is_retired();
     if ends_connection || is_last && response.status() != 101 {
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        response
+            .headers_mut()
+            .insert(CONNECTION, HeaderValue::from_static("close"));
     }
     if is_old && response.body().size_hint().exact().is_none() {
         link.reset_unless_complete();
@@ -98,20 +119,27 @@ async fn answer(
     if is_complete {
         rounds::before_write().await;
     }
-    let timer = deadline.filter(|_| !response.body().is_end_stream()).map(|deadline| {
-        let (client, exchange) = (client.clone(), exchange.as_ref().map(Rc::downgrade));
-        AbortOnDropHandle::new(spawn_local(async move {
-            deadline.reached().await;
-            // The instance is not to blame for a client that reads slowly.
-            if let Some(exchange) = exchange.and_then(|exchange| exchange.upgrade())
-                && !client.probe.is_backed_up()
-            {
-                exchange.fail(Failure::Timeout);
-            }
-            client.cut.notify_one();
-        }))
-    });
-    Ok(response.map(|body| ClientBody { body, request: open, exchange, _timer: timer }))
+    let timer = deadline
+        .filter(|_| !response.body().is_end_stream())
+        .map(|deadline| {
+            let (client, exchange) = (client.clone(), exchange.as_ref().map(Rc::downgrade));
+            AbortOnDropHandle::new(spawn_local(async move {
+                deadline.reached().await;
+                // The instance is not to blame for a client that reads slowly.
+                if let Some(exchange) = exchange.and_then(|exchange| exchange.upgrade())
+                    && !client.probe.is_backed_up()
+                {
+                    exchange.fail(Failure::Timeout);
+                }
+                client.cut.notify_one();
+            }))
+        });
+    Ok(response.map(|body| ClientBody {
+        body,
+        request: open,
+        exchange,
+        _timer: timer,
+    }))
 }
 
 impl Drop for OpenRequest {
@@ -128,9 +156,18 @@ impl Body for ClientBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let ClientBody { body, request, exchange, .. } = &mut *self;
+        let ClientBody {
+            body,
+            request,
+            exchange,
+            ..
+        } = &mut *self;
         let has_client_closed = exchange.is_some() && request.link.has_ended();
-        let mut watched = WatchedBody { body, exchange: exchange.as_deref(), has_client_closed };
+        let mut watched = WatchedBody {
+            body,
+            exchange: exchange.as_deref(),
+            has_client_closed,
+        };
         Pin::new(&mut watched).poll_frame(context)
     }
 

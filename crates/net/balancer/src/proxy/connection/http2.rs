@@ -63,8 +63,9 @@ pub async fn serve(
         connection = builder.handshake(frames) => connection?,
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
     };
-    let _pings =
-        connection.ping_pong().map(|pings| AbortOnDropHandle::new(spawn_boxed(ping(pings))));
+    let _pings = connection
+        .ping_pong()
+        .map(|pings| AbortOnDropHandle::new(spawn_boxed(ping(pings))));
     let end = |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
     let (has_asked, delivered_at) = (&Cell::new(false), Cell::new(Duration::ZERO));
     let is_delivering = |time| {
@@ -77,7 +78,13 @@ pub async fn serve(
         };
         has_asked.get() && !client.pause_limit.is_over(pause)
     };
-    let streams = Streams { connection, peer, has_asked, worker, client };
+    let streams = Streams {
+        connection,
+        peer,
+        has_asked,
+        worker,
+        client,
+    };
     let retired = client.probe.clone().retired();
     Ok(until_end(streams, end, is_delivering, retired, worker, client).await?)
 }
@@ -87,7 +94,9 @@ pub async fn serve(
 async fn ping(mut pings: PingPong) {
     loop {
         sleep(PING_INTERVAL).await;
-        let Ok(_) = pings.ping(Ping::opaque()).await else { return };
+        let Ok(_) = pings.ping(Ping::opaque()).await else {
+            return;
+        };
     }
 }
 
@@ -125,16 +134,27 @@ async fn serve_stream(
     let (head, body) = request.into_parts();
     let inflow = Inflow::new(body, &head.headers, limits.max_header_bytes);
     let has_body = head.method != Method::HEAD;
-    let request =
-        Request::from_parts(head, RequestBody::new(Source::Http2(inflow), limits, &client.last_at));
+    let request = Request::from_parts(
+        head,
+        RequestBody::new(Source::Http2(inflow), limits, &client.last_at),
+    );
     let answering = async {
         if is_too_large(request.headers(), limits.max_header_bytes) {
             let text = "the head of the request is longer than max_header_bytes";
-            return Answer::of(Refusal::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text));
+            return Answer::of(Refusal::new(
+                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+                text,
+            ));
         }
         worker.answer(request, client, Way::Http2(&stream)).await
     };
-    let Answer { response, deadline, exchange, is_cancelled, .. } = tokio::select! {
+    let Answer {
+        response,
+        deadline,
+        exchange,
+        is_cancelled,
+        ..
+    } = tokio::select! {
         biased;
         _ = poll_fn(|context| stream.borrow_mut().poll_reset(context)) => return,
         answer = answering => answer,
@@ -152,13 +172,18 @@ async fn serve_stream(
         return;
     }
     let overdue = async {
-        let Some(deadline) = &deadline else { return pending().await };
+        let Some(deadline) = &deadline else {
+            return pending().await;
+        };
         deadline.reached().await;
     };
     let is_from_instance = matches!(body, AnswerBody::Instance { .. });
     let on_pause = || stalled(&client.pause_limit, peer);
-    let mut watched =
-        WatchedBody { body: &mut body, exchange: exchange.as_deref(), has_client_closed: false };
+    let mut watched = WatchedBody {
+        body: &mut body,
+        exchange: exchange.as_deref(),
+        has_client_closed: false,
+    };
     let revoked = poll_fn(|context| match &exchange {
         Some(exchange) => exchange.poll_revoked(context),
         None => Poll::Pending,
@@ -181,7 +206,9 @@ fn end_overdue(
 ) {
     let status = body.status_of_timeout();
     if let Some(exchange) = exchange
-        && Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop())).is_pending()
+        && Pin::new(body)
+            .poll_frame(&mut Context::from_waker(Waker::noop()))
+            .is_pending()
     {
         exchange.fail(Failure::Timeout);
     }
@@ -233,15 +260,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_is_not_stalled_while_it_waits_for_its_turn() {
-        let pause_limit =
-            PauseLimit { room: Arc::default(), send_timeout: Duration::from_millis(5) };
+        let pause_limit = PauseLimit {
+            room: Arc::default(),
+            send_timeout: Duration::from_millis(5),
+        };
         let (stream, mut client) = duplex(1);
         let mut frames = PacedFrames::of_server(stream);
         let peer = frames.peer();
         let mut stalled = std::pin::pin!(stalled(&pause_limit, &peer));
         assert!(stalled.as_mut().now_or_never().is_none());
         assert!(frames.write_all(b"ab").now_or_never().is_none());
-        tokio::time::timeout(pause_limit.send_timeout * 10, &mut stalled).await.unwrap_err();
+        tokio::time::timeout(pause_limit.send_timeout * 10, &mut stalled)
+            .await
+            .unwrap_err();
         client.read_u8().await.unwrap();
         frames.write_all(b"b").await.unwrap();
         stalled.await;

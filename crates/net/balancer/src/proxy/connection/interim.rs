@@ -44,13 +44,23 @@ impl<'a> Interim<'a> {
                 .extend(is_understood.then(|| (EXPECT, HeaderValue::from_static(CONTINUE))));
         }
         let awaits_continue = Cell::new(expects && is_understood);
-        Interim { way, is_understood, awaits_continue, sent_count: Cell::new(0) }
+        Interim {
+            way,
+            is_understood,
+            awaits_continue,
+            sent_count: Cell::new(0),
+        }
     }
 
     /// For another request on behalf of this client, whose interim answers it does not get.
     pub fn silent(&self) -> Interim<'a> {
         let (awaits_continue, sent_count) = (Cell::new(false), Cell::new(0));
-        Interim { way: self.way, is_understood: false, awaits_continue, sent_count }
+        Interim {
+            way: self.way,
+            is_understood: false,
+            awaits_continue,
+            sent_count,
+        }
     }
 
     /// True until a client that has asked may send its body.
@@ -60,7 +70,11 @@ impl<'a> Interim<'a> {
 
     /// None for HTTP/2.
     pub fn link(&self) -> Option<&'a Arc<Http1Link>> {
-        if let Way::Http1(link) = self.way { Some(link) } else { None }
+        if let Way::Http1(link) = self.way {
+            Some(link)
+        } else {
+            None
+        }
     }
 
     /// The task that serves the client must call this: it sends the answer before it waits again.

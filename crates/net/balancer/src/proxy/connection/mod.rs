@@ -55,7 +55,13 @@ async fn serve_requests(
     mut stream: ClientStream,
 ) -> Result<(), BoxError> {
     let has_http2 = tls::has_http2(&stream);
-    let start = async { if has_http2 { Ok(Vec::new()) } else { read_start(&mut stream).await } };
+    let start = async {
+        if has_http2 {
+            Ok(Vec::new())
+        } else {
+            read_start(&mut stream).await
+        }
+    };
     let begun = tokio::select! {
         biased;
         begun = start => begun?,

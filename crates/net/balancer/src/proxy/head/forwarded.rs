@@ -44,17 +44,26 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
         // A trusted proxy sets the usual spellings. Any others come from its client.
         let is_claim = |name: &&HeaderName| {
             !client.is_trusted
-                || name.as_str().contains(|sign: char| sign != '-' && !sign.is_ascii_alphanumeric())
+                || name
+                    .as_str()
+                    .contains(|sign: char| sign != '-' && !sign.is_ascii_alphanumeric())
         };
-        for name in
-            headers.keys().filter(describes_client).filter(is_claim).cloned().collect::<Vec<_>>()
+        for name in headers
+            .keys()
+            .filter(describes_client)
+            .filter(is_claim)
+            .cloned()
+            .collect::<Vec<_>>()
         {
             headers.remove(name);
         }
         if client.is_trusted {
             let host = host.and_then(|host| host.to_str().map(str::to_owned).ok());
-            let this_hop =
-                Node { name: client.address.to_string(), scheme: Some(scheme.to_owned()), host };
+            let this_hop = Node {
+                name: client.address.to_string(),
+                scheme: Some(scheme.to_owned()),
+                host,
+            };
             return add_to_earlier(headers, this_hop);
         }
     }
@@ -82,14 +91,21 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
 
 /// Adds a client to the list that a trusted proxy has sent.
 fn add_to_earlier(headers: &mut HeaderMap, this_hop: Node) {
-    let [mut forwarded, mut addresses, schemes, hosts] =
-        [FORWARDED, X_FORWARDED_FOR, X_FORWARDED_PROTO, X_FORWARDED_HOST]
-            .map(|name| joined(headers, &name));
+    let [mut forwarded, mut addresses, schemes, hosts] = [
+        FORWARDED,
+        X_FORWARDED_FOR,
+        X_FORWARDED_PROTO,
+        X_FORWARDED_HOST,
+    ]
+    .map(|name| joined(headers, &name));
     let listed = parse(&forwarded).unwrap_or_default();
     let (own_scheme, own_host) = (this_hop.scheme.clone(), this_hop.host.clone());
     let mut clients = match &*addresses {
         "" => listed.clone(),
-        addresses => addresses.split(',').map(|name| Node::new(address_of(name))).collect(),
+        addresses => addresses
+            .split(',')
+            .map(|name| Node::new(address_of(name)))
+            .collect(),
     };
     clients.push(this_hop);
     // These tell of the first client.
@@ -98,7 +114,10 @@ fn add_to_earlier(headers: &mut HeaderMap, this_hop: Node) {
         first.host = first_of(&hosts).or(first.host.take());
     }
     let is_right = listed.len() + 1 == clients.len()
-        && listed.iter().zip(&clients).all(|(listed, client)| client.agrees_with(listed));
+        && listed
+            .iter()
+            .zip(&clients)
+            .all(|(listed, client)| client.agrees_with(listed));
     let known = if is_right { listed.len() } else { 0 };
     if !is_right {
         forwarded.clear();
@@ -106,13 +125,24 @@ fn add_to_earlier(headers: &mut HeaderMap, this_hop: Node) {
     for Node { name, scheme, host } in clients.iter().skip(known) {
         write(&mut forwarded, name, scheme.as_deref(), host.as_deref());
     }
-    for client in clients.iter().skip(if addresses.is_empty() { 0 } else { clients.len() - 1 }) {
+    for client in clients.iter().skip(if addresses.is_empty() {
+        0
+    } else {
+        clients.len() - 1
+    }) {
         addresses += if addresses.is_empty() { "" } else { ", " };
         addresses += &client.name;
     }
-    let first = listed.into_iter().next().filter(|_| is_right).or(clients.into_iter().next());
+    let first = listed
+        .into_iter()
+        .next()
+        .filter(|_| is_right)
+        .or(clients.into_iter().next());
     let Node { scheme, host, .. } = first.unwrap_or_default();
-    for (name, value) in [(FORWARDED, Some(forwarded)), (X_FORWARDED_FOR, Some(addresses))] {
+    for (name, value) in [
+        (FORWARDED, Some(forwarded)),
+        (X_FORWARDED_FOR, Some(addresses)),
+    ] {
         headers.remove(&name);
         add_if_missing(headers, name, value);
     }
@@ -128,7 +158,10 @@ fn add_if_missing(headers: &mut HeaderMap, name: HeaderName, value: Option<Strin
 
 impl Node {
     fn new(name: String) -> Node {
-        Node { name, ..Node::default() }
+        Node {
+            name,
+            ..Node::default()
+        }
     }
 
     /// False if another description is about another client, or contradicts this one.
@@ -144,7 +177,8 @@ impl Node {
 /// Adds a client to the text of `Forwarded`.
 fn write(text: &mut String, name: &str, scheme: Option<&str>, host: Option<&str>) {
     let is_word = |name: &str| {
-        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+        name.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
     };
     *text += if text.is_empty() { "for=" } else { ", for=" };
     match name {
@@ -154,7 +188,13 @@ fn write(text: &mut String, name: &str, scheme: Option<&str>, host: Option<&str>
             *text += name;
             *text += "]\"";
         }
-        name => *text += if !name.is_empty() && is_word(name) { name } else { "unknown" },
+        name => {
+            *text += if !name.is_empty() && is_word(name) {
+                name
+            } else {
+                "unknown"
+            }
+        }
     }
     if let Some(scheme) = scheme.filter(|scheme| is_word(scheme)) {
         *text += ";proto=";
@@ -184,7 +224,10 @@ fn parse(text: &str) -> Option<Vec<Node>> {
         }
         Some(node)
     };
-    split(text, ',').filter(|element| !element.trim().is_empty()).map(read).collect()
+    split(text, ',')
+        .filter(|element| !element.trim().is_empty())
+        .map(read)
+        .collect()
 }
 
 /// The parts between separators that are not in quotes.
@@ -207,7 +250,11 @@ fn unquoted(text: &str) -> Option<String> {
     };
     let (mut plain, mut letters) = (String::new(), quoted.strip_suffix('"')?.chars());
     while let Some(letter) = letters.next() {
-        plain.push(if letter == '\\' { letters.next()? } else { letter });
+        plain.push(if letter == '\\' {
+            letters.next()?
+        } else {
+            letter
+        });
     }
     Some(plain)
 }
@@ -215,19 +262,30 @@ fn unquoted(text: &str) -> Option<String> {
 /// An address without its port and brackets, or any other name as it is.
 fn address_of(name: &str) -> String {
     let name = name.trim();
-    let with_port = name.parse::<SocketAddr>().ok().map(|address| address.ip().to_string());
-    let in_brackets = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
+    let with_port = name
+        .parse::<SocketAddr>()
+        .ok()
+        .map(|address| address.ip().to_string());
+    let in_brackets = name
+        .strip_prefix('[')
+        .and_then(|name| name.strip_suffix(']'));
     with_port.unwrap_or_else(|| in_brackets.unwrap_or(name).to_owned())
 }
 
 fn first_of(list: &str) -> Option<String> {
-    list.split(',').next().map(str::trim).filter(|first| !first.is_empty()).map(str::to_owned)
+    list.split(',')
+        .next()
+        .map(str::trim)
+        .filter(|first| !first.is_empty())
+        .map(str::to_owned)
 }
 
 /// True for headers that tell an instance about the client.
 pub fn describes_client(name: &str) -> bool {
-    let begins_like =
-        |known: &str| name.get(..known.len()).is_some_and(|start| is_spelling_of(start, known));
+    let begins_like = |known: &str| {
+        name.get(..known.len())
+            .is_some_and(|start| is_spelling_of(start, known))
+    };
     begins_like("x-forwarded-") || begins_like("x-real-ip") || begins_like("forwarded")
 }
 
@@ -246,7 +304,10 @@ pub fn origin(headers: &HeaderMap, address: IpAddr, is_trusted: impl Fn(IpAddr) 
     }
     let addresses = joined(headers, &X_FORWARDED_FOR);
     let mut last = address;
-    for next in addresses.rsplit(',').map_while(|address| address_of(address).parse().ok()) {
+    for next in addresses
+        .rsplit(',')
+        .map_while(|address| address_of(address).parse().ok())
+    {
         last = next;
         if !is_trusted(next) {
             break;
@@ -264,7 +325,11 @@ fn joined(headers: &HeaderMap, name: &HeaderName) -> String {
             list.push_str(", ");
         }
         for byte in value.as_bytes() {
-            list.push(if byte.is_ascii() { char::from(*byte) } else { '?' });
+            list.push(if byte.is_ascii() {
+                char::from(*byte)
+            } else {
+                '?'
+            });
         }
     }
     list
@@ -306,24 +371,36 @@ mod tests {
         for (sent, forwarded, [addresses, scheme, host]) in [
             (&[][..], "", ["10.0.0.9", "http", "web"]),
             (
-                &[("x-forwarded-for", "1.1.1.1"), ("x-forwarded-proto", "https")],
+                &[
+                    ("x-forwarded-for", "1.1.1.1"),
+                    ("x-forwarded-proto", "https"),
+                ],
                 "for=1.1.1.1;proto=https",
                 ["1.1.1.1, 10.0.0.9", "https", "web"],
             ),
             // A port, as some clouds add it, an IPv6 address, and a word.
             (
-                &[("x-forwarded-for", "1.1.1.1:80, 2::1,unknown"), ("x-forwarded-host", "a.b")],
+                &[
+                    ("x-forwarded-for", "1.1.1.1:80, 2::1,unknown"),
+                    ("x-forwarded-host", "a.b"),
+                ],
                 "for=1.1.1.1;host=\"a.b\", for=\"[2::1]\", for=unknown",
                 ["1.1.1.1:80, 2::1,unknown, 10.0.0.9", "http", "a.b"],
             ),
             (
-                &[("forwarded", "For=\"[2::1]:80\";proto=https;host=a.b;by=_x, for=10.0.0.8")],
+                &[(
+                    "forwarded",
+                    "For=\"[2::1]:80\";proto=https;host=a.b;by=_x, for=10.0.0.8",
+                )],
                 "For=\"[2::1]:80\";proto=https;host=a.b;by=_x, for=10.0.0.8",
                 ["2::1, 10.0.0.8, 10.0.0.9", "https", "a.b"],
             ),
             // What a client claims, and the proxy only passes on.
             (
-                &[("forwarded", "for=6.6.6.6;proto=https"), ("x-forwarded-for", "1.1.1.1")],
+                &[
+                    ("forwarded", "for=6.6.6.6;proto=https"),
+                    ("x-forwarded-for", "1.1.1.1"),
+                ],
                 "for=1.1.1.1",
                 ["1.1.1.1, 10.0.0.9", "http", "web"],
             ),
@@ -337,7 +414,10 @@ mod tests {
                 ["1.1.1.1, 10.0.0.9", "https", "web"],
             ),
             (
-                &[("forwarded", "for=1.1.1.1;proto=https"), ("x-forwarded-for", "1.1.1.1")],
+                &[
+                    ("forwarded", "for=1.1.1.1;proto=https"),
+                    ("x-forwarded-for", "1.1.1.1"),
+                ],
                 "for=1.1.1.1;proto=https",
                 ["1.1.1.1, 10.0.0.9", "https", "web"],
             ),
@@ -352,15 +432,27 @@ mod tests {
             );
         }
         let headers = add(&[("x-forwarded-proto", "https")], true);
-        assert_eq!(headers["forwarded"], "for=10.0.0.9;proto=https;host=\"web\"");
+        assert_eq!(
+            headers["forwarded"],
+            "for=10.0.0.9;proto=https;host=\"web\""
+        );
     }
 
     #[test]
     fn nothing_of_other_clients_about_them_gets_through() {
-        let names = ["x-forwarded-port", "x_forwarded_for", "x-real-ip", "forwarded", "x-for"];
+        let names = [
+            "x-forwarded-port",
+            "x_forwarded_for",
+            "x-real-ip",
+            "forwarded",
+            "x-for",
+        ];
         let headers = add(&names.map(|name| (name, "evil")), false);
         let evil = headers.iter().filter(|(_, value)| *value == "evil");
-        assert_eq!(evil.map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["x-for"]);
+        assert_eq!(
+            evil.map(|(name, _)| name.as_str()).collect::<Vec<_>>(),
+            ["x-for"]
+        );
         assert_eq!(headers["x-forwarded-for"], "10.0.0.9");
         let headers = add(&[("x_forwarded_for", "evil"), ("x.real.ip", "evil")], true);
         assert!(headers.values().all(|value| value != "evil"), "{headers:?}");
@@ -369,15 +461,21 @@ mod tests {
     #[test]
     fn a_host_cannot_add_a_client() {
         let mut text = String::new();
-        write(&mut text, "10.0.0.9", Some("http"), Some("x\", for=9.9.9.9;host=\"y"));
+        write(
+            &mut text,
+            "10.0.0.9",
+            Some("http"),
+            Some("x\", for=9.9.9.9;host=\"y"),
+        );
         assert_eq!(text, "for=10.0.0.9;proto=http");
     }
 
     #[test]
     fn what_is_written_can_be_read_and_any_other_text_is_harmless() {
         let random = &mut hash_of(b"a seed", 7);
-        let pieces =
-            ["for=", "1.2.3.4", "2::1", "\"", "\\", ",", ";", "=", "host", "[", "]", " ", "é"];
+        let pieces = [
+            "for=", "1.2.3.4", "2::1", "\"", "\\", ",", ";", "=", "host", "[", "]", " ", "é",
+        ];
         for _ in 0..2000 {
             let mut next = |count: usize| {
                 *random = hash_of(&[], *random);
@@ -401,7 +499,10 @@ mod tests {
             headers.insert(X_FORWARDED_FOR, list.parse().unwrap());
             origin(&headers, address.parse().unwrap(), proxies).to_string()
         };
-        assert_eq!(origin("1.1.1.1, 2.2.2.2:80, 10.0.0.2", "10.0.0.1"), "2.2.2.2");
+        assert_eq!(
+            origin("1.1.1.1, 2.2.2.2:80, 10.0.0.2", "10.0.0.1"),
+            "2.2.2.2"
+        );
         assert_eq!(origin("1.1.1.1", "3.3.3.3"), "3.3.3.3");
         assert_eq!(origin("unknown, 10.0.0.2", "10.0.0.1"), "10.0.0.2");
     }
@@ -409,12 +510,19 @@ mod tests {
     #[test]
     fn requests_of_one_connection_each_name_their_own_host() {
         let last = &LastForwarded::default();
-        let client =
-            ClientInfo { address: [10, 0, 0, 9].into(), is_trusted: false, has_tls: false, last };
+        let client = ClientInfo {
+            address: [10, 0, 0, 9].into(),
+            is_trusted: false,
+            has_tls: false,
+            last,
+        };
         for host in ["a", "a", "b"] {
             let mut headers = HeaderMap::from_iter([(HOST, HeaderValue::from_static(host))]);
             add_client(&mut headers, &client);
-            assert_eq!(headers[FORWARDED], format!("for=10.0.0.9;proto=http;host=\"{host}\""));
+            assert_eq!(
+                headers[FORWARDED],
+                format!("for=10.0.0.9;proto=http;host=\"{host}\"")
+            );
         }
     }
 }

@@ -19,8 +19,14 @@ const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 
 /// The headers that are only for one connection.
-static HOP_BY_HOP: [HeaderName; 6] =
-    [CONNECTION, TE, TRANSFER_ENCODING, UPGRADE, KEEP_ALIVE, PROXY_CONNECTION];
+static HOP_BY_HOP: [HeaderName; 6] = [
+    CONNECTION,
+    TE,
+    TRANSFER_ENCODING,
+    UPGRADE,
+    KEEP_ALIVE,
+    PROXY_CONNECTION,
+];
 
 /// An instance might act on these, although no rule has seen them. Source: RFC 9110, 6.5.1.
 static NOT_IN_TRAILERS: [HeaderName; 13] = [
@@ -74,8 +80,10 @@ pub fn prepare_request(
     client: Option<&ClientInfo<'_>>,
 ) -> Result<bool, BadRequest> {
     take_target(parts)?;
-    let has_connection_headers =
-        parts.headers.keys().any(|name| HOP_BY_HOP.contains(name) || name == HTTP2_SETTINGS);
+    let has_connection_headers = parts
+        .headers
+        .keys()
+        .any(|name| HOP_BY_HOP.contains(name) || name == HTTP2_SETTINGS);
     if has_connection_headers && has_other_coding(&parts.headers, &["chunked"]) {
         return Err(BadRequest::TransferCoding);
     }
@@ -100,7 +108,10 @@ fn take_target(parts: &mut Parts) -> Result<(), BadRequest> {
     if hosts.next().is_some() {
         return Err(BadRequest::SeveralHosts);
     }
-    let names = [sent.map(HeaderValue::as_bytes), authority.map(|name| name.as_str().as_bytes())];
+    let names = [
+        sent.map(HeaderValue::as_bytes),
+        authority.map(|name| name.as_str().as_bytes()),
+    ];
     if !names.into_iter().flatten().all(host::is_valid) {
         return Err(BadRequest::InvalidHost);
     }
@@ -108,10 +119,17 @@ fn take_target(parts: &mut Parts) -> Result<(), BadRequest> {
         // HTTP/2, or an absolute URI, which replaces the header.
         (Some(authority), _) => {
             parts.uri.scheme().ok_or(BadRequest::InvalidPath)?;
-            parts
-                .headers
-                .insert(HOST, authority.as_str().parse().map_err(|_| BadRequest::InvalidHost)?);
-            let path = parts.uri.path_and_query().map_or("/".to_owned(), ToString::to_string);
+            parts.headers.insert(
+                HOST,
+                authority
+                    .as_str()
+                    .parse()
+                    .map_err(|_| BadRequest::InvalidHost)?,
+            );
+            let path = parts
+                .uri
+                .path_and_query()
+                .map_or("/".to_owned(), ToString::to_string);
             parts.uri = path.parse::<Uri>().map_err(|_| BadRequest::InvalidPath)?;
         }
         (None, Some(_)) => {}
@@ -154,14 +172,20 @@ pub fn clean_trailers(mut trailers: HeaderMap) -> HeaderMap {
 /// Removes what HTTP/2 forbids, which a route may have added. Source: RFC 9113, section 8.2.2.
 pub fn prepare_for_http2(headers: &mut HeaderMap) {
     // h2 refuses a length with many leading zeros.
-    let padded = headers.get(CONTENT_LENGTH).filter(|length| length.as_bytes().starts_with(b"0"));
+    let padded = headers
+        .get(CONTENT_LENGTH)
+        .filter(|length| length.as_bytes().starts_with(b"0"));
     if let Some(length) = padded.and_then(|length| length.to_str().ok()?.parse::<u64>().ok()) {
         headers.insert(CONTENT_LENGTH, length.into());
     }
     let is_forbidden = |(name, value): &(&HeaderName, &HeaderValue)| {
         HOP_BY_HOP.contains(name) && (*name != TE || *value != "trailers")
     };
-    while let Some(name) = headers.iter().find(is_forbidden).map(|(name, _)| name.clone()) {
+    while let Some(name) = headers
+        .iter()
+        .find(is_forbidden)
+        .map(|(name, _)| name.clone())
+    {
         headers.remove(name);
     }
 }
@@ -170,10 +194,15 @@ pub fn prepare_for_http2(headers: &mut HeaderMap) {
 ///
 /// Source: RFC 9110, sections 7.8 and 10.1.4.
 fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool {
-    let protocol = headers.get(UPGRADE).filter(|_| version == Version::HTTP_11).cloned();
+    let protocol = headers
+        .get(UPGRADE)
+        .filter(|_| version == Version::HTTP_11)
+        .cloned();
     let is_trailers = |coding: &[u8]| coding.eq_ignore_ascii_case(b"trailers");
-    let has_trailers =
-        headers.get_all(TE).iter().any(|te| list_items(te.as_bytes()).any(is_trailers));
+    let has_trailers = headers
+        .get_all(TE)
+        .iter()
+        .any(|te| list_items(te.as_bytes()).any(is_trailers));
     let wants_upgrade = remove_connection_headers(headers);
     if has_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -191,9 +220,15 @@ fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool
 
 /// True if a body has another transfer coding than these. The balancer cannot pass it on.
 pub fn has_other_coding(headers: &HeaderMap, known: &[&str]) -> bool {
-    let is_known =
-        |coding: &[u8]| known.iter().any(|name| coding.eq_ignore_ascii_case(name.as_bytes()));
-    headers.get_all(TRANSFER_ENCODING).iter().any(|coding| !is_known(coding.as_bytes()))
+    let is_known = |coding: &[u8]| {
+        known
+            .iter()
+            .any(|name| coding.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    headers
+        .get_all(TRANSFER_ENCODING)
+        .iter()
+        .any(|coding| !is_known(coding.as_bytes()))
 }
 
 /// The comma-separated items of a header.
@@ -208,7 +243,11 @@ fn join_cookies(headers: &mut HeaderMap) -> Result<(), BadRequest> {
     if headers.get_all(COOKIE).iter().nth(1).is_none() {
         return Ok(());
     }
-    let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    let cookies: Vec<&[u8]> = headers
+        .get_all(COOKIE)
+        .iter()
+        .map(HeaderValue::as_bytes)
+        .collect();
     let joined = HeaderValue::from_bytes(&cookies.join(&b"; "[..]));
     headers.insert(COOKIE, joined.map_err(|_| BadRequest::InvalidCookies)?);
     Ok(())
@@ -247,7 +286,11 @@ pub fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
             }
         }
     }
-    while let Some(name) = headers.keys().find(|name| HOP_BY_HOP.contains(name)).cloned() {
+    while let Some(name) = headers
+        .keys()
+        .find(|name| HOP_BY_HOP.contains(name))
+        .cloned()
+    {
         headers.remove(name);
     }
     upgrades
@@ -269,7 +312,9 @@ mod tests {
     ) -> Result<(bool, HeaderMap), BadRequest> {
         let request = headers
             .iter()
-            .fold(Request::get("/a?b"), |request, (name, value)| request.header(*name, *value));
+            .fold(Request::get("/a?b"), |request, (name, value)| {
+                request.header(*name, *value)
+            });
         let (mut parts, ()) = request.body(()).unwrap().into_parts();
         let client = ClientInfo {
             address: [10, 0, 0, 9].into(),
@@ -294,14 +339,21 @@ mod tests {
         let mut names: Vec<_> = headers.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
         let added = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
-        assert_eq!(names, [&["accept", "forwarded", "host", "te"][..], &added].concat());
+        assert_eq!(
+            names,
+            [&["accept", "forwarded", "host", "te"][..], &added].concat()
+        );
         assert!(!upgrades);
     }
 
     #[test]
     fn http2_and_tls_do_not_begin_behind_the_balancer() {
         for offer in ["websocket, H2C", "TLS/1.2"] {
-            let sent = [("host", "web"), ("connection", "Upgrade"), ("upgrade", offer)];
+            let sent = [
+                ("host", "web"),
+                ("connection", "Upgrade"),
+                ("upgrade", offer),
+            ];
             let (upgrades, headers) = prepare(&sent, false).unwrap();
             assert!(!upgrades && !headers.contains_key("upgrade"));
         }
@@ -309,7 +361,11 @@ mod tests {
 
     #[test]
     fn a_request_for_another_protocol_stays_one() {
-        let sent = [("host", "web"), ("connection", "Upgrade"), ("upgrade", "websocket")];
+        let sent = [
+            ("host", "web"),
+            ("connection", "Upgrade"),
+            ("upgrade", "websocket"),
+        ];
         let (upgrades, headers) = prepare(&sent, false).unwrap();
         assert!(upgrades);
         assert_eq!(
@@ -321,16 +377,29 @@ mod tests {
     #[test]
     fn an_answer_has_one_length_at_most() {
         for (sent, expected) in [
-            (&[("content-length", "5"), ("transfer-encoding", "chunked")][..], None),
-            (&[("content-length", "5"), ("content-length", "5")], Some("5")),
+            (
+                &[("content-length", "5"), ("transfer-encoding", "chunked")][..],
+                None,
+            ),
+            (
+                &[("content-length", "5"), ("content-length", "5")],
+                Some("5"),
+            ),
             (&[("content-length", "5, 5")], Some("5")),
             (&[("content-length", "5")], Some("5")),
         ] {
             let parse = |(name, value): &(&str, &str)| {
-                (name.parse::<HeaderName>().unwrap(), value.parse::<HeaderValue>().unwrap())
+                (
+                    name.parse::<HeaderName>().unwrap(),
+                    value.parse::<HeaderValue>().unwrap(),
+                )
             };
             let mut headers = HeaderMap::new();
-            headers.extend(sent.iter().map(parse).map(|(name, value)| (Some(name), value)));
+            headers.extend(
+                sent.iter()
+                    .map(parse)
+                    .map(|(name, value)| (Some(name), value)),
+            );
             prepare_answer(&mut headers);
             let lengths: Vec<_> = headers.get_all("content-length").iter().collect();
             assert_eq!(lengths, expected.as_slice(), "{sent:?}");
@@ -341,7 +410,10 @@ mod tests {
     fn cookies_become_one_header() {
         let sent = [("host", "web"), ("cookie", "a=1"), ("cookie", "b=2")];
         let (_, headers) = prepare(&sent, false).unwrap();
-        assert_eq!(headers.get_all("cookie").iter().collect::<Vec<_>>(), ["a=1; b=2"]);
+        assert_eq!(
+            headers.get_all("cookie").iter().collect::<Vec<_>>(),
+            ["a=1; b=2"]
+        );
     }
 
     #[test]
@@ -353,7 +425,10 @@ mod tests {
 
     #[test]
     fn an_absolute_uri_needs_no_path_before_its_query() {
-        let (mut parts, ()) = hyper::Request::get("http://web?q").body(()).unwrap().into_parts();
+        let (mut parts, ()) = hyper::Request::get("http://web?q")
+            .body(())
+            .unwrap()
+            .into_parts();
         prepare_request(&mut parts, None).unwrap();
         assert_eq!(parts.uri, "/?q");
     }

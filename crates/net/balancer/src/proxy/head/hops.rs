@@ -26,7 +26,10 @@ impl OwnVia {
     pub fn new(balancer: u64, service: &str) -> OwnVia {
         let name = format!("tribune-{:016x}", hash_of(service.as_bytes(), balancer));
         let usual = HeaderValue::try_from(format!("1.1 {name}"));
-        OwnVia { name, usual: usual.unwrap_or(HeaderValue::from_static("1.1 tribune")) }
+        OwnVia {
+            name,
+            usual: usual.unwrap_or(HeaderValue::from_static("1.1 tribune")),
+        }
     }
 
     /// Adds this balancer. False if the request has been here before.
@@ -35,8 +38,11 @@ impl OwnVia {
             headers.insert(VIA, self.usual.clone());
             return true;
         }
-        let earlier: Vec<&str> =
-            headers.get_all(VIA).iter().filter_map(|via| via.to_str().ok()).collect();
+        let earlier: Vec<&str> = headers
+            .get_all(VIA)
+            .iter()
+            .filter_map(|via| via.to_str().ok())
+            .collect();
         if earlier.iter().any(|via| via.contains(&self.name)) {
             return false;
         }
@@ -59,7 +65,14 @@ pub fn answer_as_last(parts: &mut Parts) -> Option<Response<String>> {
     if !matches!(parts.method, Method::OPTIONS | Method::TRACE) {
         return None;
     }
-    let left: u64 = parts.headers.get(MAX_FORWARDS)?.to_str().ok()?.trim().parse().ok()?;
+    let left: u64 = parts
+        .headers
+        .get(MAX_FORWARDS)?
+        .to_str()
+        .ok()?
+        .trim()
+        .parse()
+        .ok()?;
     if let Some(left) = left.checked_sub(1) {
         parts.headers.insert(MAX_FORWARDS, left.into());
         return None;
@@ -69,12 +82,17 @@ pub fn answer_as_last(parts: &mut Parts) -> Option<Response<String>> {
     }
     let mut message = format!("{} {} {:?}\r\n", parts.method, parts.uri, parts.version);
     // What is secret stays with the client.
-    let shown = parts.headers.iter().filter(|(name, _)| ![AUTHORIZATION, COOKIE].contains(name));
+    let shown = parts
+        .headers
+        .iter()
+        .filter(|(name, _)| ![AUTHORIZATION, COOKIE].contains(name));
     for (name, value) in shown {
         message += &format!("{name}: {}\r\n", String::from_utf8_lossy(value.as_bytes()));
     }
     let mut answer = Response::new(message + "\r\n");
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("message/http"));
+    answer
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("message/http"));
     Some(answer)
 }
 
@@ -90,10 +108,16 @@ mod tests {
         let mut headers = HeaderMap::new();
         assert!(web.add(&mut headers, Version::HTTP_11));
         headers.append(VIA, "1.0 other, 1.1 cache (tribune)".parse().unwrap());
-        assert!(api.add(&mut headers, Version::HTTP_2), "another service is another way");
+        assert!(
+            api.add(&mut headers, Version::HTTP_2),
+            "another service is another way"
+        );
         assert!(OwnVia::new(2, "web").add(&mut headers, Version::HTTP_10));
         let all = headers[VIA].to_str().unwrap().to_owned();
-        let versions: Vec<_> = all.split(", ").map(|via| via.split(' ').next().unwrap()).collect();
+        let versions: Vec<_> = all
+            .split(", ")
+            .map(|via| via.split(' ').next().unwrap())
+            .collect();
         assert_eq!(versions, ["1.1", "1.0", "1.1", "2", "1.0"]);
         assert!(!web.add(&mut headers, Version::HTTP_11));
         assert!(!api.add(&mut headers, Version::HTTP_11));
@@ -103,10 +127,15 @@ mod tests {
     fn max_forwards_counts_only_for_the_methods_that_have_it() {
         let ask = |method: &str, left: &str| {
             let request = Request::builder().method(method).uri("/a");
-            let request = request.header("max-forwards", left).header("cookie", "secret");
+            let request = request
+                .header("max-forwards", left)
+                .header("cookie", "secret");
             let (mut parts, ()) = request.body(()).unwrap().into_parts();
             let answer = answer_as_last(&mut parts);
-            (answer, parts.headers["max-forwards"].to_str().unwrap().to_owned())
+            (
+                answer,
+                parts.headers["max-forwards"].to_str().unwrap().to_owned(),
+            )
         };
         for (method, left, is_last, expected) in [
             ("OPTIONS", "2", false, "1"),
@@ -120,6 +149,9 @@ mod tests {
             assert_eq!((answer.is_some(), &*left), (is_last, expected), "{method}");
         }
         let answer = ask("TRACE", "0").0.unwrap();
-        assert_eq!(answer.into_body(), "TRACE /a HTTP/1.1\r\nmax-forwards: 0\r\n\r\n");
+        assert_eq!(
+            answer.into_body(),
+            "TRACE /a HTTP/1.1\r\nmax-forwards: 0\r\n\r\n"
+        );
     }
 }

@@ -87,7 +87,11 @@ pub fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Rout
     if version == Version::HTTP_2 && is_grpc(&parts.headers) {
         prepare_http2(parts, rules.instance_tls.is_some())?;
     }
-    Ok(Route { key, upgrade, ..Route::to(service) })
+    Ok(Route {
+        key,
+        upgrade,
+        ..Route::to(service)
+    })
 }
 
 /// Names this balancer in `Via`, and makes the request one of HTTP/1.1.
@@ -133,7 +137,12 @@ pub fn prepare_http2(parts: &mut Parts, has_tls: bool) -> Result<(), Refusal> {
         .scheme(if has_tls { "https" } else { "http" })
         .authority(host.as_ref().map_or(&b""[..], HeaderValue::as_bytes))
         .path_and_query(parts.uri.path_and_query().map_or("/", |path| path.as_str()));
-    let invalid = |_| Refusal::new(StatusCode::BAD_REQUEST, "the host of the request is invalid");
+    let invalid = |_| {
+        Refusal::new(
+            StatusCode::BAD_REQUEST,
+            "the host of the request is invalid",
+        )
+    };
     parts.uri = uri.build().map_err(invalid)?;
     parts.version = Version::HTTP_2;
     Ok(())
@@ -141,7 +150,9 @@ pub fn prepare_http2(parts: &mut Parts, has_tls: bool) -> Result<(), Refusal> {
 
 /// True for gRPC, which needs HTTP/2. gRPC-Web is made for HTTP/1.1.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
+    let kind = headers
+        .get(CONTENT_TYPE)
+        .map_or(&b""[..], HeaderValue::as_bytes);
     let (kind, rest) = kind.split_at_checked(GRPC.len()).unwrap_or_default();
     kind.eq_ignore_ascii_case(GRPC) && matches!(rest.first(), None | Some(b'+' | b';' | b' '))
 }

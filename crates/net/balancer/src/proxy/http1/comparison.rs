@@ -34,14 +34,23 @@ type Message = (StatusCode, HeaderMap, Content);
 /// If they differ.
 pub fn compare_response(bytes: &[u8]) {
     let (own, of_hyper) = (run(read_ourselves(bytes)), run(read_with_hyper(bytes)));
-    let has = |text: &[u8]| bytes.windows(text.len()).any(|part| part.eq_ignore_ascii_case(text));
+    let has = |text: &[u8]| {
+        bytes
+            .windows(text.len())
+            .any(|part| part.eq_ignore_ascii_case(text))
+    };
     // Control characters are refused, since lines with them would be dropped.
-    let is_stricter = bytes.iter().any(|byte| byte.is_ascii_control() && !b"\t\r\n".contains(byte));
+    let is_stricter = bytes
+        .iter()
+        .any(|byte| byte.is_ascii_control() && !b"\t\r\n".contains(byte));
     // Old servers send chunks with HTTP/1.0, and mean them.
     let is_more_tolerant = has(b"HTTP/1.0") && has(b"transfer-encoding");
     match (&own, &of_hyper) {
         (Some((status, headers, body)), Some((their_status, their_headers, their_body))) => {
-            assert_eq!((status, fields(headers)), (their_status, fields(their_headers)));
+            assert_eq!(
+                (status, fields(headers)),
+                (their_status, fields(their_headers))
+            );
             let common = body.data.len().min(their_body.data.len());
             let is_chunked = has(b"chunked");
             // They differ in the white space and the line ends that they accept around chunks.
@@ -53,7 +62,10 @@ pub fn compare_response(bytes: &[u8]) {
         }
         (None, None) => {}
         (None, Some(_)) => {
-            assert!(is_stricter || has_huge_number(bytes), "only hyper reads {of_hyper:?}")
+            assert!(
+                is_stricter || has_huge_number(bytes),
+                "only hyper reads {of_hyper:?}"
+            )
         }
         (Some(_), None) => assert!(is_more_tolerant, "only we read {own:?}"),
     }
@@ -71,27 +83,47 @@ pub fn compare_requests(bytes: &[u8]) {
         let parts = parts.flat_map(|part| lines.encode(part).unwrap_or_else(|| part.to_vec()));
         let encoded = run(bodies_of_requests(&Vec::from_iter(parts)));
         // Encoding may make more requests valid.
-        assert!(encoded.starts_with(&plain), "{reader:?}: {encoded:?} instead of {plain:?}");
+        assert!(
+            encoded.starts_with(&plain),
+            "{reader:?}: {encoded:?} instead of {plain:?}"
+        );
     }
 }
 
 /// Without the length, which counts only through the body, and without the spaces of folded lines.
 fn fields(headers: &HeaderMap) -> BTreeSet<(&str, Vec<u8>)> {
     let fields = headers.iter().filter(|(name, _)| **name != CONTENT_LENGTH);
-    let visible =
-        |value: &[u8]| value.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    fields.map(|(name, value)| (name.as_str(), visible(value.as_bytes()))).collect()
+    let visible = |value: &[u8]| {
+        value
+            .iter()
+            .copied()
+            .filter(|byte| !byte.is_ascii_whitespace())
+            .collect()
+    };
+    fields
+        .map(|(name, value)| (name.as_str(), visible(value.as_bytes())))
+        .collect()
 }
 
 /// We refuse a length that most clients would read as negative.
 fn has_huge_number(bytes: &[u8]) -> bool {
-    bytes.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() >= 19)
+    bytes
+        .split(|byte| !byte.is_ascii_digit())
+        .any(|digits| digits.len() >= 19)
 }
 
 async fn read_ourselves(bytes: &[u8]) -> Option<Message> {
     let mut reader = Reader::new(bytes, &Limits::default());
-    let (head, ()) = reader.head(&mut Request::new(()), |_, _| (), || ()).await.ok()?.into_parts();
-    Some((head.status, head.headers, content(|context| reader.poll_frame(context)).await))
+    let (head, ()) = reader
+        .head(&mut Request::new(()), |_, _| (), || ())
+        .await
+        .ok()?
+        .into_parts();
+    Some((
+        head.status,
+        head.headers,
+        content(|context| reader.poll_frame(context)).await,
+    ))
 }
 
 async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
@@ -120,9 +152,14 @@ async fn bodies_of_requests(bytes: &[u8]) -> Vec<Vec<u8>> {
         Ok::<_, Infallible>(Response::new(String::new()))
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
-    builder.half_close(true).header_read_timeout(None).max_headers(2 * bytes.len());
+    builder
+        .half_close(true)
+        .header_read_timeout(None)
+        .max_headers(2 * bytes.len());
     // An error ends the list.
-    let _ = builder.serve_connection(TokioIo::new(join(bytes, sink())), service).await;
+    let _ = builder
+        .serve_connection(TokioIo::new(join(bytes, sink())), service)
+        .await;
     bodies.take()
 }
 
@@ -137,7 +174,12 @@ async fn content<E>(
     loop {
         match poll_fn(&mut next).await {
             Some(Ok(frame)) => data.extend(frame.into_data().unwrap_or_default()),
-            end => return Content { data, is_complete: end.is_none() },
+            end => {
+                return Content {
+                    data,
+                    is_complete: end.is_none(),
+                };
+            }
         }
     }
 }
@@ -151,7 +193,11 @@ impl AsyncRead for AfterRequest {
         _: &mut Context<'_>,
         _: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
-        if std::mem::replace(&mut self.0, true) { Poll::Ready(Ok(())) } else { Poll::Pending }
+        if std::mem::replace(&mut self.0, true) {
+            Poll::Ready(Ok(()))
+        } else {
+            Poll::Pending
+        }
     }
 }
 
@@ -159,7 +205,10 @@ impl AsyncRead for AfterRequest {
 fn run<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {
-        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        if let Poll::Ready(output) = future
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
             return output;
         }
     }

@@ -42,7 +42,9 @@ impl Framing {
                     Some(_) => return Err(INVALID_CHUNK),
                 },
                 Framing::Length(left) | Framing::Chunk(left) => {
-                    let length = usize::try_from(*left).unwrap_or(usize::MAX).min(unread.len());
+                    let length = usize::try_from(*left)
+                        .unwrap_or(usize::MAX)
+                        .min(unread.len());
                     *left -= length as u64;
                     return Ok(Some(Frame::data(unread.split_to(length))));
                 }
@@ -52,7 +54,9 @@ impl Framing {
                     Some(size) => *self = Framing::Chunk(size),
                 },
                 Framing::Trailers => {
-                    let Some(trailers) = take_trailers(unread)? else { break };
+                    let Some(trailers) = take_trailers(unread)? else {
+                        break;
+                    };
                     *self = Framing::Length(0);
                     return Ok((!trailers.is_empty()).then(|| Frame::trailers(trailers)));
                 }
@@ -65,7 +69,10 @@ impl Framing {
 /// httparse alone would accept a line without a digit or with a line feed in an extension, and
 /// refuse one with many leading zeros.
 fn take_chunk_size(unread: &mut Bytes) -> Result<Option<u64>, Http1Error> {
-    let line = unread.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
+    let line = unread
+        .split_inclusive(|byte| *byte == b'\n')
+        .next()
+        .unwrap_or_default();
     let has_digit = line.first().is_some_and(u8::is_ascii_hexdigit);
     let zeros = line.iter().take_while(|byte| **byte == b'0').count();
     match httparse::parse_chunk_size(line.split_at(zeros.saturating_sub(1)).1) {

@@ -19,7 +19,11 @@ pub const FIELDS_MAX: usize = 100;
 
 pub enum Head {
     Interim(StatusCode, HeaderMap),
-    Final { response: Response<()>, framing: Framing, keeps_alive: bool },
+    Final {
+        response: Response<()>,
+        framing: Framing,
+        keeps_alive: bool,
+    },
 }
 
 /// Takes a head from `unread`, if it is complete. A final one takes over the request's header map.
@@ -42,11 +46,18 @@ pub fn take<B>(
         .allow_obsolete_multiline_headers_in_responses(true)
         .ignore_invalid_headers_in_responses(true)
         .parse_response_with_uninit_headers(&mut parsed, unread, fields)?;
-    let Status::Complete(length) = outcome else { return Ok(None) };
+    let Status::Complete(length) = outcome else {
+        return Ok(None);
+    };
     // A line without a valid name means nothing to a client, but one with an invalid value would be
     // missed. It is a fold over all bytes, so that the compiler tests many at once.
     let is_control = |byte: &u8| byte.is_ascii_control() & !matches!(byte, b'\t' | b'\r' | b'\n');
-    if unread.split_at(length).0.iter().fold(false, |found, byte| found | is_control(byte)) {
+    if unread
+        .split_at(length)
+        .0
+        .iter()
+        .fold(false, |found, byte| found | is_control(byte))
+    {
         return Err(Http1Error::Invalid("a control character in its head"));
     }
     let status = parsed.code.and_then(|code| StatusCode::from_u16(code).ok());
@@ -61,14 +72,21 @@ pub fn take<B>(
             && !options.any(|option| option.eq_ignore_ascii_case(b"close"));
         let mut response = Response::new(());
         *response.status_mut() = status;
-        *response.headers_mut() =
-            header_map(std::mem::take(request.headers_mut()), parsed.headers, unread);
+        *response.headers_mut() = header_map(
+            std::mem::take(request.headers_mut()),
+            parsed.headers,
+            unread,
+        );
         if parsed.reason != status.canonical_reason()
             && let Ok(reason) = ReasonPhrase::try_from(parsed.reason.unwrap_or_default().as_bytes())
         {
             response.extensions_mut().insert(reason);
         }
-        Head::Final { response, framing, keeps_alive }
+        Head::Final {
+            response,
+            framing,
+            keeps_alive,
+        }
     };
     unread.advance(length);
     Ok(Some(head))
@@ -85,10 +103,16 @@ fn framing(
     }
     if let Some(coding) = items_of(fields, "transfer-encoding").last() {
         let is_chunked = coding.eq_ignore_ascii_case(b"chunked");
-        return Ok(if is_chunked { Framing::ChunkSize } else { Framing::UntilClose });
+        return Ok(if is_chunked {
+            Framing::ChunkSize
+        } else {
+            Framing::UntilClose
+        });
     }
     let mut lengths = items_of(fields, "content-length").map(|digits| {
-        let digits = str::from_utf8(digits).ok().filter(|it| !it.starts_with(['+', '-']))?;
+        let digits = str::from_utf8(digits)
+            .ok()
+            .filter(|it| !it.starts_with(['+', '-']))?;
         // Most clients would read a larger one as negative.
         digits.parse().ok().map(i64::unsigned_abs)
     });
@@ -120,6 +144,8 @@ fn unfolded(value: &[u8]) -> Result<HeaderValue, InvalidHeaderValue> {
 }
 
 fn items_of<'a>(fields: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a [u8]> {
-    let named = fields.iter().filter(|field| field.name.eq_ignore_ascii_case(name));
+    let named = fields
+        .iter()
+        .filter(|field| field.name.eq_ignore_ascii_case(name));
     named.flat_map(|field| list_items(field.value))
 }

@@ -68,7 +68,14 @@ impl Http1 {
         let (reading, writing) = tokio::io::split(stream);
         let writer = Rc::new(RefCell::new(Some(Writer::new(writing))));
         let (address, reader) = (address.to_owned(), Reader::new(reading, limits));
-        Box::new(Http1 { address, probe, reader, writer, upload: None, client: None })
+        Box::new(Http1 {
+            address,
+            probe,
+            reader,
+            writer,
+            upload: None,
+            client: None,
+        })
     }
 
     /// True once the whole request is written.
@@ -99,7 +106,12 @@ impl Http1 {
         let mut writer = self.writer.take().ok_or(Http1Error::Closed)?;
         let body_format = writer.begin(request);
         self.client = interim.link().cloned();
-        let Http1 { reader, writer: slot, client, .. } = self;
+        let Http1 {
+            reader,
+            writer: slot,
+            client,
+            ..
+        } = self;
         let pass_on = |status, headers| interim.pass_on(status, headers);
         let on_wait = || pass_half_close(client.as_deref(), slot);
         if request.body().is_end_stream() {
@@ -165,7 +177,9 @@ impl Http1 {
             // After a failure there is no writer.
             let _ = upload.await;
         }
-        let Some(mut writer) = self.writer.take() else { return };
+        let Some(mut writer) = self.writer.take() else {
+            return;
+        };
         let (unread, reading) = self.reader.rest();
         let instance = tokio::io::join(unread.chain(reading), writer.upgrade());
         tunnel::carry(client, (instance, self.probe.clone())).await;

@@ -56,7 +56,9 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         }));
         self.keeps_alive = self.keeps_alive
             && self.unread.is_empty()
-            && pin!(read).poll(&mut Context::from_waker(Waker::noop())).is_pending();
+            && pin!(read)
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending();
         self.keeps_alive
     }
 
@@ -79,7 +81,11 @@ impl<S: AsyncRead + Unpin> Reader<S> {
             more.await?;
             while let Some(head) = head::take(&mut self.unread, request, self.fields_max)? {
                 match head {
-                    Head::Final { response, framing, keeps_alive } => {
+                    Head::Final {
+                        response,
+                        framing,
+                        keeps_alive,
+                    } => {
                         (self.framing, self.keeps_alive) = (framing, keeps_alive);
                         return Ok(response);
                     }
@@ -99,7 +105,11 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     }
 
     pub fn bytes_left(&self) -> Option<u64> {
-        if let Framing::Length(left) = self.framing { Some(left) } else { None }
+        if let Framing::Length(left) = self.framing {
+            Some(left)
+        } else {
+            None
+        }
     }
 
     /// What has arrived after a response, and the stream with the rest.
@@ -127,7 +137,8 @@ impl<S: AsyncRead + Unpin> Reader<S> {
 
     /// Adds at least one byte to the unread ones.
     fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Http1Error>> {
-        self.buffer.extend_from_slice(&std::mem::take(&mut self.unread));
+        self.buffer
+            .extend_from_slice(&std::mem::take(&mut self.unread));
         let room = self.read_bytes.min(self.head_bytes_max - self.buffer.len());
         if room == 0 {
             return Poll::Ready(Err(Http1Error::Invalid(
@@ -137,9 +148,14 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         self.buffer.reserve(room);
         let mut limited = (&mut self.buffer).limit(room);
         let count = ready!(pin!(self.stream.read_buf(&mut limited)).poll(context))?;
-        self.read_bytes =
-            (2 * count).max(self.read_bytes / 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+        self.read_bytes = (2 * count)
+            .max(self.read_bytes / 2)
+            .clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         self.unread = self.buffer.split().freeze();
-        Poll::Ready(if count == 0 { Err(Http1Error::Closed) } else { Ok(()) })
+        Poll::Ready(if count == 0 {
+            Err(Http1Error::Closed)
+        } else {
+            Ok(())
+        })
     }
 }

@@ -14,8 +14,14 @@ async fn describe(
     reader: &mut Reader<impl AsyncRead + Unpin>,
 ) -> Result<String, Http1Error> {
     let mut request = Request::builder().method(method).body(()).unwrap();
-    let mut text =
-        format!("{} ", reader.head(&mut request, |_, _| (), || ()).await?.status().as_str());
+    let mut text = format!(
+        "{} ",
+        reader
+            .head(&mut request, |_, _| (), || ())
+            .await?
+            .status()
+            .as_str()
+    );
     while let Some(frame) = poll_fn(|context| reader.poll_frame(context)).await {
         match frame?.into_data() {
             Ok(data) => text += &data.escape_ascii().to_string(),
@@ -47,30 +53,60 @@ const CLOSED: &str = "connection closed before message completed";
 /// `|` ends a line.
 const CASES: &[(&str, &str)] = &[
     ("1.1 200 OK|Content-Length: 2||ab", "200 ab kept"),
-    ("1.1 200\ncontent-length : 2, 2\nbroken\n\nab", "200 ab kept"),
+    (
+        "1.1 200\ncontent-length : 2, 2\nbroken\n\nab",
+        "200 ab kept",
+    ),
     ("1.1 200 OK|Content-Length: 2||abc", "200 ab closed"),
-    ("1.1 200 OK|Content-Length: 2|Connection: a, Close||ab", "200 ab closed"),
+    (
+        "1.1 200 OK|Content-Length: 2|Connection: a, Close||ab",
+        "200 ab closed",
+    ),
     ("1.1 200 OK|Content-Length: 3||ab", CLOSED),
     ("1.1 200 OK|Content-Length: 2|Content-Length: 1||ab", LENGTH),
     ("1.1 200 OK|Content-Length: +2||ab", LENGTH),
     ("1.1 200 OK|Content-Length:||", LENGTH),
     ("1.1 200 OK|Content-Length: 18446744073709551615||", LENGTH),
-    ("1.1 200 OK|Transfer-Encoding: chunked||000000000000000000001|a|0||", "200 a kept"),
+    (
+        "1.1 200 OK|Transfer-Encoding: chunked||000000000000000000001|a|0||",
+        "200 a kept",
+    ),
     ("1.1 200 OK|Content-Length:|\t2||ab", "200 ab kept"),
-    ("1.1 200 OK|Content-Length: 2\x01||ab", "its response has a control character in its head"),
+    (
+        "1.1 200 OK|Content-Length: 2\x01||ab",
+        "its response has a control character in its head",
+    ),
     ("1.1 200 OK||ab", "200 ab closed"),
     ("1.1 200 OK|", CLOSED),
     ("1.1 304 Same|Content-Length: 2||", "304  kept"),
-    ("1.1 100 Go||HTTP/1.1 103 Hint|A: b||HTTP/1.1 204 None||", "204  kept"),
-    ("1.0 200 OK|Transfer-Encoding: chunked||1|a|0||", "200 a closed"),
-    ("1.1 200 OK|Transfer-Encoding: identity|Content-Length: 1||ab", "200 ab closed"),
-    ("1.1 200 OK|Content-Length: 1|Transfer-Encoding: Chunked||01;x=y|a|1 |b|0||", "200 ab kept"),
-    ("1.1 200 OK|Transfer-Encoding: chunked||1|a|0|B: c||", "200 a{\"b\": \"c\"} kept"),
+    (
+        "1.1 100 Go||HTTP/1.1 103 Hint|A: b||HTTP/1.1 204 None||",
+        "204  kept",
+    ),
+    (
+        "1.0 200 OK|Transfer-Encoding: chunked||1|a|0||",
+        "200 a closed",
+    ),
+    (
+        "1.1 200 OK|Transfer-Encoding: identity|Content-Length: 1||ab",
+        "200 ab closed",
+    ),
+    (
+        "1.1 200 OK|Content-Length: 1|Transfer-Encoding: Chunked||01;x=y|a|1 |b|0||",
+        "200 ab kept",
+    ),
+    (
+        "1.1 200 OK|Transfer-Encoding: chunked||1|a|0|B: c||",
+        "200 a{\"b\": \"c\"} kept",
+    ),
     ("1.1 200 OK|Transfer-Encoding: chunked||1|a|0|", CLOSED),
     ("1.1 200 OK|Transfer-Encoding: chunked||1|ab|0||", CHUNK),
     ("1.1 200 OK|Transfer-Encoding: chunked||||", CHUNK),
     ("1.1 200 OK|Transfer-Encoding: chunked||1;\nb|a|0||", CHUNK),
-    ("1.1 200 OK|Transfer-Encoding: chunked||10000000000000000||", CHUNK),
+    (
+        "1.1 200 OK|Transfer-Encoding: chunked||10000000000000000||",
+        CHUNK,
+    ),
 ];
 
 fn bytes_of(case: &str) -> Vec<u8> {
@@ -82,7 +118,11 @@ fn a_response_ends_where_its_head_says() {
     for (case, expected) in CASES {
         let response = bytes_of(case);
         for part_bytes in 1..=response.len() {
-            assert_eq!(read("GET", &response, part_bytes), *expected, "{case}, {part_bytes}");
+            assert_eq!(
+                read("GET", &response, part_bytes),
+                *expected,
+                "{case}, {part_bytes}"
+            );
         }
     }
     let head = bytes_of("1.1 200 OK|Content-Length: 2||");
@@ -92,7 +132,10 @@ fn a_response_ends_where_its_head_says() {
 #[test]
 fn headers_extensions_and_trailers_have_a_limit() {
     for start in ["A: ", "|1;", "|0|A: "] {
-        let case = format!("1.1 200 OK|Transfer-Encoding: chunked|{start}{}", "a".repeat(70_000));
+        let case = format!(
+            "1.1 200 OK|Transfer-Encoding: chunked|{start}{}",
+            "a".repeat(70_000)
+        );
         assert!(
             read("GET", &bytes_of(&case), 9000).ends_with("max_header_bytes allows"),
             "{start}"

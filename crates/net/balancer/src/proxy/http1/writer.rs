@@ -35,7 +35,11 @@ pub enum BodyFormat {
 
 impl Writer {
     pub fn new(stream: WriteHalf<InstanceStream>) -> Writer {
-        Writer { stream, buffer: Vec::new(), is_upgraded: false }
+        Writer {
+            stream,
+            buffer: Vec::new(),
+            is_upgraded: false,
+        }
     }
 
     /// The stream for another protocol, which then decides how it ends.
@@ -53,8 +57,10 @@ impl Writer {
         }
         self.put([b" HTTP/1.1\r\n"]);
         // Some servers need a length for these, even without a body.
-        let mut announces_body =
-            matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH);
+        let mut announces_body = matches!(
+            *request.method(),
+            Method::POST | Method::PUT | Method::PATCH
+        );
         for (name, value) in request.headers() {
             if name == header::CONTENT_LENGTH || name == header::TRANSFER_ENCODING {
                 announces_body = true;
@@ -64,7 +70,9 @@ impl Writer {
         }
         let Some(length) = request.body().size_hint().exact() else {
             self.put([b"transfer-encoding: chunked\r\n\r\n"]);
-            return BodyFormat::Chunked { trailers: announced_trailers(request.headers()) };
+            return BodyFormat::Chunked {
+                trailers: announced_trailers(request.headers()),
+            };
         };
         if length > 0 || announces_body {
             self.put_field(&header::CONTENT_LENGTH, &length.into());
@@ -128,7 +136,9 @@ impl Writer {
     fn put_data(&mut self, data: &[u8], format: &mut BodyFormat) -> Result<(), Http1Error> {
         match format {
             BodyFormat::Length(left) => {
-                *left = left.checked_sub(data.len() as u64).ok_or(Http1Error::RequestBody)?;
+                *left = left
+                    .checked_sub(data.len() as u64)
+                    .ok_or(Http1Error::RequestBody)?;
                 self.put([data]);
             }
             // An empty chunk would end the body.
@@ -145,7 +155,9 @@ impl Writer {
     }
 
     fn put<const N: usize>(&mut self, parts: [&[u8]; N]) {
-        parts.iter().for_each(|part| self.buffer.extend_from_slice(part));
+        parts
+            .iter()
+            .for_each(|part| self.buffer.extend_from_slice(part));
     }
 }
 
@@ -160,6 +172,11 @@ impl Drop for Writer {
 }
 
 fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
-    let names = headers.get_all(header::TRAILER).iter().flat_map(|it| list_items(it.as_bytes()));
-    names.filter_map(|name| HeaderName::from_bytes(name).ok()).collect()
+    let names = headers
+        .get_all(header::TRAILER)
+        .iter()
+        .flat_map(|it| list_items(it.as_bytes()));
+    names
+        .filter_map(|name| HeaderName::from_bytes(name).ok())
+        .collect()
 }

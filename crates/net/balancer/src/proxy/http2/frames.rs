@@ -74,7 +74,8 @@ impl Peer {
     fn take_settings(&self, payload: &[u8]) {
         for setting in payload.as_chunks::<6>().0 {
             if let [0, MAX_HEADER_LIST_SIZE, value @ ..] = *setting {
-                self.header_list_bytes_max.store(u32::from_be_bytes(value), Relaxed);
+                self.header_list_bytes_max
+                    .store(u32::from_be_bytes(value), Relaxed);
             }
         }
     }
@@ -84,12 +85,23 @@ impl<S> PacedFrames<S> {
     /// `begun` has been read from the client already.
     pub fn of_client(stream: S, begun: &[u8]) -> PacedFrames<S> {
         let (unread, payload_bytes) = (begun.into(), PREFACE.len());
-        PacedFrames { unread, payload_bytes, ..PacedFrames::of_server(stream) }
+        PacedFrames {
+            unread,
+            payload_bytes,
+            ..PacedFrames::of_server(stream)
+        }
     }
 
     pub fn of_server(stream: S) -> PacedFrames<S> {
         let (unread, peer) = (BytesMut::new(), Arc::default());
-        PacedFrames { stream, unread, checked_bytes: 0, payload_bytes: 0, frames_in_turn: 0, peer }
+        PacedFrames {
+            stream,
+            unread,
+            checked_bytes: 0,
+            payload_bytes: 0,
+            frames_in_turn: 0,
+            peer,
+        }
     }
 
     pub(in crate::proxy) fn peer(&self) -> Arc<Peer> {
@@ -98,11 +110,18 @@ impl<S> PacedFrames<S> {
 
     fn check(&mut self) {
         while self.frames_in_turn < FRAMES_PER_TURN {
-            let payload_bytes = self.payload_bytes.min(self.unread.len() - self.checked_bytes);
+            let payload_bytes = self
+                .payload_bytes
+                .min(self.unread.len() - self.checked_bytes);
             self.checked_bytes += payload_bytes;
             self.payload_bytes -= payload_bytes;
-            let rest = self.unread.get_mut(self.checked_bytes..).unwrap_or_default();
-            let Some((head, rest)) = rest.split_first_chunk_mut::<HEAD_BYTES>() else { return };
+            let rest = self
+                .unread
+                .get_mut(self.checked_bytes..)
+                .unwrap_or_default();
+            let Some((head, rest)) = rest.split_first_chunk_mut::<HEAD_BYTES>() else {
+                return;
+            };
             let length = (&head[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
             match head {
                 [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,

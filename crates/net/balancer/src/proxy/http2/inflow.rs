@@ -40,17 +40,31 @@ struct Arrived {
 impl Inflow {
     pub fn new(stream: RecvStream, head: &HeaderMap, header_bytes_max: u32) -> Inflow {
         let data = BytesMut::new();
-        let mut arrived =
-            Arrived { stream, data, last: None, has_ended: false, reader: None, header_bytes_max };
-        let has_all = arrived.collect(&mut Context::from_waker(Waker::noop())).is_ready();
+        let mut arrived = Arrived {
+            stream,
+            data,
+            last: None,
+            has_ended: false,
+            reader: None,
+            header_bytes_max,
+        };
+        let has_all = arrived
+            .collect(&mut Context::from_waker(Waker::noop()))
+            .is_ready();
         let arrived = Rc::new(RefCell::new(arrived));
         let collector = (!has_all).then(|| {
             let arrived = arrived.clone();
             let collect = poll_fn(move |context| arrived.borrow_mut().collect(context));
             AbortOnDropHandle::new(spawn_local(collect))
         });
-        let bytes_left = head.get(CONTENT_LENGTH).and_then(|text| text.to_str().ok()?.parse().ok());
-        Inflow { arrived, bytes_left, _collector: collector }
+        let bytes_left = head
+            .get(CONTENT_LENGTH)
+            .and_then(|text| text.to_str().ok()?.parse().ok());
+        Inflow {
+            arrived,
+            bytes_left,
+            _collector: collector,
+        }
     }
 
     pub fn poll_frame(
@@ -69,7 +83,9 @@ impl Inflow {
         };
         // This fails only for a stream that has ended.
         let _ = arrived.stream.flow_control().release_capacity(data.len());
-        self.bytes_left = self.bytes_left.map(|left| left.saturating_sub(data.len() as u64));
+        self.bytes_left = self
+            .bytes_left
+            .map(|left| left.saturating_sub(data.len() as u64));
         Poll::Ready(Some(Ok(Frame::data(data.freeze()))))
     }
 
@@ -80,7 +96,11 @@ impl Inflow {
 
     /// The rest of the length that the head has announced.
     pub fn bytes_left(&self) -> Option<u64> {
-        if self.is_end_stream() { Some(0) } else { self.bytes_left }
+        if self.is_end_stream() {
+            Some(0)
+        } else {
+            self.bytes_left
+        }
     }
 }
 

@@ -41,7 +41,10 @@ pub(super) fn is_too_large(fields: &HeaderMap, header_bytes_max: u32) -> bool {
 
 /// Source: RFC 9113, section 6.5.2.
 pub(super) fn list_bytes(fields: &HeaderMap) -> usize {
-    fields.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum()
+    fields
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len() + 32)
+        .sum()
 }
 
 /// A map of headers panics at about 24,000.

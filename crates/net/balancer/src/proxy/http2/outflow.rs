@@ -27,7 +27,9 @@ pub async fn send_body<B, F>(
     F: Future<Output = ()>,
 {
     if let Err(error) = send_frames(stream, peer, body, on_pause).await {
-        let cause = error.downcast_ref::<h2::Error>().filter(|cause| cause.is_reset());
+        let cause = error
+            .downcast_ref::<h2::Error>()
+            .filter(|cause| cause.is_reset());
         // With these two, the reader would take the body for complete, or the request for unseen.
         let is_clear =
             |reason: &Reason| ![Reason::NO_ERROR, Reason::REFUSED_STREAM].contains(reason);

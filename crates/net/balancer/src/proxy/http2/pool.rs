@@ -70,7 +70,9 @@ impl Pool {
     /// Room on an open connection.
     pub fn take(&self) -> Option<Http2> {
         let open = self.open.borrow();
-        let usable = open.iter().find(|connection| connection.has_room() && connection.is_usable());
+        let usable = open
+            .iter()
+            .find(|connection| connection.has_room() && connection.is_usable());
         usable.map(|connection| Http2(Rc::new(Slot(connection.clone()))))
     }
 
@@ -88,11 +90,20 @@ impl Pool {
             if let Some(stream) = self.take() {
                 return Ok(stream);
             }
-            let start = || self.clone().start_opening(dialer.clone(), address.to_owned());
+            let start = || {
+                self.clone()
+                    .start_opening(dialer.clone(), address.to_owned())
+            };
             let mut opening = self.opening.borrow_mut().get_or_insert_with(start).clone();
-            let opened = opening.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+            let opened = opening
+                .wait_for(Option::is_some)
+                .await
+                .ok()
+                .and_then(|it| it.clone());
             let connection = opened.ok_or_else(closed)??.upgrade();
-            connection.filter(|connection| connection.is_open()).ok_or_else(closed)?;
+            connection
+                .filter(|connection| connection.is_open())
+                .ok_or_else(closed)?;
         }
     }
 
@@ -115,7 +126,9 @@ impl Pool {
         spawn_boxed(async move {
             let opened = Connection::open(&dialer, &address).await.map(Rc::new);
             self.opening.take();
-            self.open.borrow_mut().retain(|connection| connection.is_usable());
+            self.open
+                .borrow_mut()
+                .retain(|connection| connection.is_usable());
             self.open.borrow_mut().extend(opened.iter().cloned());
             result.send_replace(Some(opened.map(|connection| Rc::downgrade(&connection))));
         });
@@ -132,7 +145,9 @@ impl Connection {
         let peer = frames.peer();
         let handshake = async {
             let mut builder = Builder::new();
-            with_limits!(builder, &limits).enable_push(false).initial_max_send_streams(0);
+            with_limits!(builder, &limits)
+                .enable_push(false)
+                .initial_max_send_streams(0);
             // The limit counts for a connection's whole life, whichever client has caused an error.
             builder.max_local_error_reset_streams(None);
             let (sender, mut connection) = builder.handshake(frames).await?;
@@ -149,11 +164,22 @@ impl Connection {
         let (sender, connection) = match timeout(time, handshake).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => return Err(ConnectError::NoHttp2(error.to_string())),
-            Err(_) => return Err(ConnectError::NoHttp2(format!("no settings within {time:?}"))),
+            Err(_) => {
+                return Err(ConnectError::NoHttp2(format!(
+                    "no settings within {time:?}"
+                )));
+            }
         };
         // Each stream gets the error.
         let task = spawn_boxed(async move { drop(connection.await) });
-        Ok(Connection { sender: sender.into(), limits, peer, probe, task, paused: Rc::default() })
+        Ok(Connection {
+            sender: sender.into(),
+            limits,
+            peer,
+            probe,
+            task,
+            paused: Rc::default(),
+        })
     }
 
     /// In many servers, one unread upload fills the window of the whole connection.
@@ -171,7 +197,10 @@ impl Connection {
 
     /// False after GOAWAY.
     fn is_open(&self) -> bool {
-        let ready = self.sender.borrow_mut().poll_ready(&mut Context::from_waker(Waker::noop()));
+        let ready = self
+            .sender
+            .borrow_mut()
+            .poll_ready(&mut Context::from_waker(Waker::noop()));
         !self.task.is_finished() && matches!(ready, Poll::Ready(Ok(())))
     }
 }
@@ -192,11 +221,18 @@ impl Http2 {
         }
         let mut head = head_of(request);
         prepare_for_http2(head.headers_mut());
-        if !connection.peer.accepts(list_bytes(head.headers()) + target_bytes(&head)) {
+        if !connection
+            .peer
+            .accepts(list_bytes(head.headers()) + target_bytes(&head))
+        {
             return Err(SendError::TooLarge);
         }
         // A sender of its own, since each can have only one request that is not yet under way.
-        let sent = connection.sender.borrow().clone().send_request(head, body.is_end_stream());
+        let sent = connection
+            .sender
+            .borrow()
+            .clone()
+            .send_request(head, body.is_end_stream());
         let (response, stream) = sent.map_err(|error| SendError::Client(error.into()))?;
         let upload = (!body.is_end_stream()).then(|| self.clone().upload(stream, body.clone()));
         let upload = upload.map(spawn_local).map(AbortOnDropHandle::new);
@@ -206,10 +242,19 @@ impl Http2 {
             .into_parts();
         let header_bytes_max = connection.limits.max_header_bytes;
         if is_too_large(&head.headers, header_bytes_max) {
-            return Err(SendError::Reset("its head is longer than max_header_bytes".into()));
+            return Err(SendError::Reset(
+                "its head is longer than max_header_bytes".into(),
+            ));
         }
         let inflow = Inflow::new(stream, &head.headers, header_bytes_max);
-        Ok(Response::from_parts(head, Http2Body { inflow, upload, _stream: self }))
+        Ok(Response::from_parts(
+            head,
+            Http2Body {
+                inflow,
+                upload,
+                _stream: self,
+            },
+        ))
     }
 
     async fn upload(self, mut stream: SendStream<Bytes>, mut body: RequestBody) {
@@ -240,7 +285,10 @@ fn target_bytes(head: &Request<()>) -> usize {
         (":authority", uri.authority().map(Authority::as_str)),
         (":path", uri.path_and_query().map(PathAndQuery::as_str)),
     ];
-    fields.iter().map(|(name, value)| name.len() + value.map_or(0, str::len) + 32).sum()
+    fields
+        .iter()
+        .map(|(name, value)| name.len() + value.map_or(0, str::len) + 32)
+        .sum()
 }
 
 async fn final_head(

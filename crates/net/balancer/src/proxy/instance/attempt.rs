@@ -81,7 +81,10 @@ impl Attempt<'_> {
                     yield_now().await;
                 }
             }
-            let (body, time) = (request.body().clone(), self.settings.response_timeout.to_std());
+            let (body, time) = (
+                request.body().clone(),
+                self.settings.response_timeout.to_std(),
+            );
             let error = tokio::select! {
                 biased;
                 sent = connection.send(request, self.interim) => match sent {
@@ -92,7 +95,11 @@ impl Attempt<'_> {
             };
             open = match error {
                 // The instance has only done as the client did.
-                _ if self.interim.link().is_some_and(|link| link.has_half_closed()) => {
+                _ if self
+                    .interim
+                    .link()
+                    .is_some_and(|link| link.has_half_closed()) =>
+                {
                     return Err(SendError::Client("the client has closed its side".into()).into());
                 }
                 SendError::GoneAway(_) if body.can_restart() => reuse(),
@@ -118,9 +125,16 @@ impl Failed {
         };
         let (result, reason) = match is_client_slow {
             true => (None, format!("no request data received for {time:?}")),
-            false => (Some(RequestResult::Failed), format!("no answer within {time:?}")),
+            false => (
+                Some(RequestResult::Failed),
+                format!("no answer within {time:?}"),
+            ),
         };
-        Failed { cause: Cause::Final(status), result, reason }
+        Failed {
+            cause: Cause::Final(status),
+            result,
+            reason,
+        }
     }
 }
 
@@ -131,7 +145,11 @@ impl From<ConnectError> for Failed {
             ConnectError::Exhausted(_) => (Cause::Unreachable, None),
             ConnectError::NoHttp2(_) => (Cause::Unusable, Some(RequestResult::Failed)),
         };
-        Failed { cause, result, reason: error.to_string() }
+        Failed {
+            cause,
+            result,
+            reason: error.to_string(),
+        }
     }
 }
 
@@ -151,7 +169,11 @@ impl From<SendError> for Failed {
             SendError::Invalid(why) => (Cause::Invalid, blamed, why),
             SendError::Client(why) => (Cause::Final(StatusCode::BAD_REQUEST), None, why),
         };
-        Failed { cause, result, reason: reason.to_string() }
+        Failed {
+            cause,
+            result,
+            reason: reason.to_string(),
+        }
     }
 }
 

@@ -34,10 +34,16 @@ impl Logins {
     ) -> Option<(&'a Target, Box<Http1>)> {
         let mut all = self.0.borrow_mut();
         all.retain(|(_, connection)| !connection.is_retired());
-        let (at, target) = all.iter().enumerate().find_map(|(at, (known, connection))| {
-            let mut targets = selection.targets().filter(|_| known.name == service.name);
-            Some((at, targets.find(|target| target.instance.address == connection.address)?))
-        })?;
+        let (at, target) = all
+            .iter()
+            .enumerate()
+            .find_map(|(at, (known, connection))| {
+                let mut targets = selection.targets().filter(|_| known.name == service.name);
+                Some((
+                    at,
+                    targets.find(|target| target.instance.address == connection.address)?,
+                ))
+            })?;
         let (_, connection) = all.remove(at);
         let is_usable = connection.has_sent() && !selection.has_expired(now());
         is_usable.then_some((target, connection))
@@ -47,12 +53,20 @@ impl Logins {
 /// True if a request may log its connection in.
 pub fn has_credentials(headers: &HeaderMap) -> bool {
     let is_credential = |name| name == AUTHORIZATION || name == PROXY_AUTHORIZATION;
-    let is_scheme = |word: &[u8]| SCHEMES.iter().any(|scheme| word.eq_ignore_ascii_case(scheme));
+    let is_scheme = |word: &[u8]| {
+        SCHEMES
+            .iter()
+            .any(|scheme| word.eq_ignore_ascii_case(scheme))
+    };
     let values = headers.iter().filter(|(name, _)| is_credential(*name));
     // An earlier proxy may have joined several values with commas.
     let mut items =
         values.flat_map(|(_, value)| crate::proxy::head::headers::list_items(value.as_bytes()));
-    items.any(|item| item.split(u8::is_ascii_whitespace).next().is_some_and(is_scheme))
+    items.any(|item| {
+        item.split(u8::is_ascii_whitespace)
+            .next()
+            .is_some_and(is_scheme)
+    })
 }
 
 const SCHEMES: [&[u8]; 4] = [b"ntlm", b"negotiate", b"kerberos", b"nego2"];

@@ -51,7 +51,11 @@ impl Delivery<'_> {
         &self,
         request: &mut Request<RequestBody>,
     ) -> Result<(Response<InstanceBody>, Lease), Refusal> {
-        let Route { service, retries: policy, .. } = self.route;
+        let Route {
+            service,
+            retries: policy,
+            ..
+        } = self.route;
         let (mut attempts, mut last) = (Attempts::default(), None::<Box<AttemptResult>>);
         let is_http1 = request.version() != Version::HTTP_2;
         let result = loop {
@@ -59,7 +63,10 @@ impl Delivery<'_> {
             let login = self.logins.take(service, &selection);
             let (target, own) = match login.filter(|_| is_http1 && last.is_none()) {
                 Some((target, own)) => (Some(target), Some(Connection::Http1(own))),
-                None => (self.select(&selection, &attempts.tried, last.as_deref()), None),
+                None => (
+                    self.select(&selection, &attempts.tried, last.as_deref()),
+                    None,
+                ),
             };
             let Some(target) = target else {
                 let settings = self.settings;
@@ -90,7 +97,11 @@ impl Delivery<'_> {
             let status = cause.status(self.route.is_mesh);
             let refusal =
                 Refusal::new(status, format!("an instance of {}: {reason}", service.name));
-            Refusal { is_cancelled: cause == Cause::Cancelled, failure: cause.failure(), ..refusal }
+            Refusal {
+                is_cancelled: cause == Cause::Cancelled,
+                failure: cause.failure(),
+                ..refusal
+            }
         })
     }
 
@@ -101,14 +112,35 @@ impl Delivery<'_> {
         last: Option<&AttemptResult>,
     ) -> Option<&'a Target> {
         let (now, key) = (services::now(), self.route.key);
-        let choice = selection::Request { now, random: random(), key, tried };
-        if let Some(pinned) = self.route.pin.and_then(|pin| selection.select_pinned(pin, &choice)) {
+        let choice = selection::Request {
+            now,
+            random: random(),
+            key,
+            tried,
+        };
+        if let Some(pinned) = self
+            .route
+            .pin
+            .and_then(|pin| selection.select_pinned(pin, &choice))
+        {
             return Some(pinned);
         }
         let may_return = self.route.retries.is_some() && last.is_some()
-            || matches!(last, Some(Err(Failed { cause: Cause::Refused, .. })));
-        let any =
-            || may_return.then(|| selection.select(&selection::Request { tried: &[], ..choice }));
+            || matches!(
+                last,
+                Some(Err(Failed {
+                    cause: Cause::Refused,
+                    ..
+                }))
+            );
+        let any = || {
+            may_return.then(|| {
+                selection.select(&selection::Request {
+                    tried: &[],
+                    ..choice
+                })
+            })
+        };
         selection.select(&choice).or_else(|| any().flatten())
     }
 
@@ -118,8 +150,16 @@ impl Delivery<'_> {
         target: &Target,
         own: Option<Connection>,
     ) -> AttemptResult {
-        let Delivery { settings, upstreams, interim, .. } = *self;
-        let (address, is_http2) = (&*target.instance.address, request.version() == Version::HTTP_2);
+        let Delivery {
+            settings,
+            upstreams,
+            interim,
+            ..
+        } = *self;
+        let (address, is_http2) = (
+            &*target.instance.address,
+            request.version() == Version::HTTP_2,
+        );
         let (open, body, sent_at) = (target.begin(), request.body().clone(), services::now());
         let owner = match own.is_some() || login::has_credentials(request.headers()) {
             false => Owner::Everybody(upstreams.clone()),
@@ -134,9 +174,16 @@ impl Delivery<'_> {
         if let Some(exchange) = &self.route.exchange {
             exchange.note_instance(&target.instance);
         }
-        let attempt = Attempt { upstreams, settings, address, interim };
+        let attempt = Attempt {
+            upstreams,
+            settings,
+            address,
+            interim,
+        };
         let overdue = async {
-            let Some(deadline) = self.deadline else { return pending().await };
+            let Some(deadline) = self.deadline else {
+                return pending().await;
+            };
             Box::pin(deadline.reached()).await;
             Failed::late(&body, is_http2, deadline.time)
         };
@@ -148,7 +195,15 @@ impl Delivery<'_> {
         learn(&self.route.service.name, (target, sent_at), is_http2, &sent);
         sent.map(|answer| {
             let refused = (!answer.status().is_success()).then_some(body);
-            (answer, Lease { owner, is_grpc, refused, open })
+            (
+                answer,
+                Lease {
+                    owner,
+                    is_grpc,
+                    refused,
+                    open,
+                },
+            )
         })
     }
 
@@ -162,9 +217,10 @@ impl Delivery<'_> {
         let policy = self.route.retries.as_deref();
         let by_policy = policy.map_or(0, |policy| policy.count);
         let (count, count_max) = match result {
-            Err(failed) if failed.cause.is_safe_to_repeat(request) => {
-                (&mut attempts.safe_retries, by_policy.max(self.settings.retries))
-            }
+            Err(failed) if failed.cause.is_safe_to_repeat(request) => (
+                &mut attempts.safe_retries,
+                by_policy.max(self.settings.retries),
+            ),
             _ if policy.is_some_and(|policy| asks_for_retry(policy, result)) => {
                 (&mut attempts.retries_by_policy, by_policy)
             }
@@ -172,7 +228,13 @@ impl Delivery<'_> {
         };
         *count += 1;
         // A refused stream has cost its instance nothing.
-        let is_free = matches!(result, Err(Failed { cause: Cause::Refused, .. }));
+        let is_free = matches!(
+            result,
+            Err(Failed {
+                cause: Cause::Refused,
+                ..
+            })
+        );
         *count <= count_max
             && request.body().can_restart()
             && (is_free || self.route.service.retries.spend())
@@ -187,12 +249,21 @@ fn asks_for_retry(policy: &RetryPolicy, result: &AttemptResult) -> bool {
             // A client of gRPC takes these statuses of a proxy for UNAVAILABLE.
             let implied =
                 (lease.is_grpc && (502..=504).contains(&status)).then_some(GRPC_UNAVAILABLE);
-            let sent = answer.headers().get(GRPC_STATUS).and_then(|code| code.to_str().ok());
+            let sent = answer
+                .headers()
+                .get(GRPC_STATUS)
+                .and_then(|code| code.to_str().ok());
             let of_grpc = sent.or(implied).and_then(|code| code.parse().ok());
             let of_http = sent.is_none().then_some(status.into());
-            [of_grpc, of_http].iter().flatten().any(|status| policy.statuses.contains(status))
+            [of_grpc, of_http]
+                .iter()
+                .flatten()
+                .any(|status| policy.statuses.contains(status))
         }
-        Err(Failed { cause: Cause::Final(_), .. }) => false,
+        Err(Failed {
+            cause: Cause::Final(_),
+            ..
+        }) => false,
         // As `5xx` and `gateway-error` do. A single status stands only for responses.
         Err(_) => policy.on_reset || (502..=504).all(|status| policy.statuses.contains(&status)),
     }
@@ -215,7 +286,9 @@ fn learn(
     let (result, reason) = match sent {
         Ok(answer) => {
             status = answer.status();
-            let of_grpc = is_http2.then(|| answer.headers().get(GRPC_STATUS)).flatten();
+            let of_grpc = is_http2
+                .then(|| answer.headers().get(GRPC_STATUS))
+                .flatten();
             match status.as_u16() {
                 502..=504 => (RequestResult::Failed, status.as_str()),
                 _ if of_grpc.is_some_and(|code| code == GRPC_UNAVAILABLE) => {
@@ -224,7 +297,11 @@ fn learn(
                 _ => (RequestResult::Good, ""),
             }
         }
-        Err(Failed { result: Some(result), reason, .. }) => (*result, &**reason),
+        Err(Failed {
+            result: Some(result),
+            reason,
+            ..
+        }) => (*result, &**reason),
         Err(_) => return,
     };
     match result {

@@ -51,10 +51,26 @@ impl RoutedUpstreams {
         let family = backend.family();
         let new = || {
             let upstreams = Rc::new(Upstreams::new(backend.dialer(own.addresses)));
-            (Arc::downgrade(family), Rc::new(Current { rules: backend.rules.clone(), upstreams }))
+            (
+                Arc::downgrade(family),
+                Rc::new(Current {
+                    rules: backend.rules.clone(),
+                    upstreams,
+                }),
+            )
         };
-        let routed = if backend.preamble.is_some() { &own.routed } else { self };
-        routed.0.borrow_mut().entry(Arc::as_ptr(family).addr()).or_insert_with(new).1.clone()
+        let routed = if backend.preamble.is_some() {
+            &own.routed
+        } else {
+            self
+        };
+        routed
+            .0
+            .borrow_mut()
+            .entry(Arc::as_ptr(family).addr())
+            .or_insert_with(new)
+            .1
+            .clone()
     }
 
     /// Closes the idle connections to instances that are gone, and forgets backends that are gone.
@@ -69,7 +85,10 @@ impl RoutedUpstreams {
 
 impl OwnUpstreams {
     pub fn new(addresses: Addresses) -> OwnUpstreams {
-        OwnUpstreams { addresses, routed: RoutedUpstreams::default() }
+        OwnUpstreams {
+            addresses,
+            routed: RoutedUpstreams::default(),
+        }
     }
 
     pub fn close_unused(&self) {

@@ -49,7 +49,10 @@ pub enum InstanceBody {
 impl Upstreams {
     /// None yet.
     pub fn new(dialer: Dialer) -> Upstreams {
-        Upstreams { dialer, by_address: RefCell::default() }
+        Upstreams {
+            dialer,
+            by_address: RefCell::default(),
+        }
     }
 
     /// An open connection with room for a request, if there is one.
@@ -82,10 +85,17 @@ impl Upstreams {
     ) -> Result<Connection, ConnectError> {
         if wants_http2 {
             let pool = self.http2_pool(address);
-            return pool.connect(&self.dialer, address).await.map(Connection::Http2);
+            return pool
+                .connect(&self.dialer, address)
+                .await
+                .map(Connection::Http2);
         }
         let stream = self.dialer.connect(address, false).await?;
-        Ok(Connection::Http1(Http1::new(address, stream, &self.dialer.limits)))
+        Ok(Connection::Http1(Http1::new(
+            address,
+            stream,
+            &self.dialer.limits,
+        )))
     }
 
     fn http2_pool(&self, address: &str) -> Rc<Pool> {
@@ -99,14 +109,23 @@ impl Upstreams {
         if !connection.is_open() || self.dialer.limits.instance_idle_timeout.is_zero() {
             return;
         }
-        let kept = Idle { connection, since: Instant::now() };
+        let kept = Idle {
+            connection,
+            since: Instant::now(),
+        };
         let mut by_address = self.by_address.borrow_mut();
         match by_address.get_mut(&kept.connection.address) {
             Some(upstream) if upstream.idle.len() < IDLE_MAX => upstream.idle.push(kept),
             Some(_) => {}
             None => {
                 let address = kept.connection.address.clone();
-                by_address.insert(address, Upstream { idle: vec![kept], http2: None });
+                by_address.insert(
+                    address,
+                    Upstream {
+                        idle: vec![kept],
+                        http2: None,
+                    },
+                );
             }
         }
     }
@@ -115,14 +134,18 @@ impl Upstreams {
     /// usual.
     pub fn retain(&self, is_known: impl Fn(&str) -> bool) {
         let time_max = self.dialer.limits.instance_idle_timeout;
-        self.by_address.borrow_mut().retain(|address, Upstream { idle, http2 }| {
-            idle.retain_mut(|idle| idle.connection.is_open() && idle.since.elapsed() < time_max);
-            if let Some(pool) = http2 {
-                pool.close_unused();
-            }
-            let is_in_use = !idle.is_empty() || http2.is_some();
-            is_in_use && is_known(address)
-        });
+        self.by_address
+            .borrow_mut()
+            .retain(|address, Upstream { idle, http2 }| {
+                idle.retain_mut(|idle| {
+                    idle.connection.is_open() && idle.since.elapsed() < time_max
+                });
+                if let Some(pool) = http2 {
+                    pool.close_unused();
+                }
+                let is_in_use = !idle.is_empty() || http2.is_some();
+                is_in_use && is_known(address)
+            });
     }
 }
 

@@ -39,7 +39,11 @@ pub struct Admitted {
 impl Admitted {
     /// The session gets the bytes as the client sends them.
     pub fn plain(socket: Socket, addresses: Addresses, session: Rc<dyn Session>) -> Admitted {
-        Admitted { stream: Either::Left(socket), addresses, session }
+        Admitted {
+            stream: Either::Left(socket),
+            addresses,
+            session,
+        }
     }
 
     pub fn decrypted(
@@ -47,7 +51,11 @@ impl Admitted {
         addresses: Addresses,
         session: Rc<dyn Session>,
     ) -> Admitted {
-        Admitted { stream: Either::Right(stream), addresses, session }
+        Admitted {
+            stream: Either::Right(stream),
+            addresses,
+            session,
+        }
     }
 
     /// Limits how long the connection is used. Without this, it may last for ever.
@@ -69,13 +77,25 @@ impl Admission for ByRouter {
 }
 
 async fn admit(router: Arc<dyn Router>, arrival: Arrival) -> Option<Admitted> {
-    let Arrival { socket, addresses, handshake_time_max } = arrival;
+    let Arrival {
+        socket,
+        addresses,
+        handshake_time_max,
+    } = arrival;
     if !router.has_tls() {
-        return Some(Admitted::plain(socket, addresses, router.admit(addresses, Ok(None))?));
+        return Some(Admitted::plain(
+            socket,
+            addresses,
+            router.admit(addresses, Ok(None))?,
+        ));
     }
     let handshake = async {
         let start = LazyConfigAcceptor::new(Default::default(), socket).await?;
-        let name = start.client_hello().server_name().unwrap_or_default().to_owned();
+        let name = start
+            .client_hello()
+            .server_name()
+            .unwrap_or_default()
+            .to_owned();
         if let Some(precondition) = router.precondition(&name)
             && !precondition.await
         {
@@ -86,7 +106,10 @@ async fn admit(router: Arc<dyn Router>, arrival: Arrival) -> Option<Admitted> {
             .ok_or_else(|| io::Error::other(format!("no service here is named {name:?}")))?;
         start.into_stream(config).await.map(Box::new)
     };
-    match timeout(handshake_time_max, handshake).await.unwrap_or_else(|late| Err(late.into())) {
+    match timeout(handshake_time_max, handshake)
+        .await
+        .unwrap_or_else(|late| Err(late.into()))
+    {
         Ok(mut stream) => {
             let (socket, tls) = stream.get_mut();
             let session = router.clone().admit(addresses, Ok(Some(tls)))?;

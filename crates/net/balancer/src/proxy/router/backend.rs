@@ -61,8 +61,13 @@ impl Backend {
     /// If the settings name no service, or an invalid `instance_server_name`.
     pub fn new(settings: LoadBalancer, tls: Option<Arc<ClientConfig>>) -> io::Result<Backend> {
         let (family, mut followed) = Family::new(settings, tls, Instance::default())?;
-        let Rules { services, settings, .. } = &*family.rules;
-        let found = followed.try_recv().ok().zip(services.get(&settings.service));
+        let Rules {
+            services, settings, ..
+        } = &*family.rules;
+        let found = followed
+            .try_recv()
+            .ok()
+            .zip(services.get(&settings.service));
         let (instances, service) =
             found.ok_or_else(|| io::Error::other("this is not the name of a service"))?;
         Ok(Backend::of(family, service, instances))
@@ -78,7 +83,10 @@ impl Backend {
     fn of(family: Arc<Family>, service: Arc<Service>, instances: Instances) -> Backend {
         Backend {
             rules: family.rules.clone(),
-            membership: Membership { family, service: service.clone() },
+            membership: Membership {
+                family,
+                service: service.clone(),
+            },
             service,
             instances,
             is_http2: false,
@@ -143,9 +151,18 @@ impl Family {
         tls: Option<Arc<ClientConfig>>,
         own_place: Instance,
     ) -> io::Result<(Arc<Family>, mpsc::Receiver<Instances>)> {
-        let tls = TlsConfigs { of_clients: None, of_instances: tls };
+        let tls = TlsConfigs {
+            of_clients: None,
+            of_instances: tls,
+        };
         let (rules, followed) = Rules::new(settings, &tls, own_place)?;
-        Ok((Arc::new(Family { rules: Arc::new(rules), addresses: Mutex::default() }), followed))
+        Ok((
+            Arc::new(Family {
+                rules: Arc::new(rules),
+                addresses: Mutex::default(),
+            }),
+            followed,
+        ))
     }
 
     /// Starts with the instances that another family knows of the services that requests name.
@@ -172,7 +189,9 @@ impl Family {
     fn add_addresses(&self, selection: &Selection) {
         let mut addresses = self.addresses();
         for target in selection.targets() {
-            *addresses.entry(target.instance.address.clone()).or_default() += 1;
+            *addresses
+                .entry(target.instance.address.clone())
+                .or_default() += 1;
         }
     }
 
@@ -187,7 +206,9 @@ impl Family {
     }
 
     fn addresses(&self) -> MutexGuard<'_, HashMap<String, u32>> {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -206,7 +227,10 @@ mod tests {
     fn a_family_knows_an_address_as_long_as_any_of_its_backends_has_it() {
         let (family, _) = Family::new(LoadBalancer::default(), None, Instance::default()).unwrap();
         let set = |backend: &Backend, address: &str| {
-            let instance = Instance { address: address.to_owned(), ..Instance::default() };
+            let instance = Instance {
+                address: address.to_owned(),
+                ..Instance::default()
+            };
             backend.replace(backend.selection().update(vec![instance], now()));
         };
         let known = || ["a:1", "b:1"].map(|address| family.has_address(address));

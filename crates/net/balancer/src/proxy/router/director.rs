@@ -75,7 +75,12 @@ pub struct Dispatch<'a> {
 
 impl Forwarding {
     pub fn to(backend: Arc<Backend>) -> Forwarding {
-        Forwarding { backend, key: 0, pin: None, body_bytes_max: None }
+        Forwarding {
+            backend,
+            key: 0,
+            pin: None,
+            body_bytes_max: None,
+        }
     }
 }
 
@@ -102,7 +107,10 @@ impl Dispatch<'_> {
         mut head: Parts,
         body_bytes_max: usize,
     ) -> Result<Response<Bytes>, Refusal> {
-        let route = Route { key: random(), ..route_to(backend, &mut head, false)? };
+        let route = Route {
+            key: random(),
+            ..route_to(backend, &mut head, false)?
+        };
         let current = self.routed.of_backend(backend, &self.client.own_upstreams);
         route.service.retries.earn();
         let delivery = Delivery {
@@ -118,10 +126,15 @@ impl Dispatch<'_> {
         let (answer, lease) = delivery.run(&mut request).await?;
         let broken = |text| Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken);
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-            return Err(broken("the instance switched protocols without being asked".to_owned()));
+            return Err(broken(
+                "the instance switched protocols without being asked".to_owned(),
+            ));
         }
         let (mut head, body) = pass_on(answer, lease)?.into_parts();
-        let body = body.collect(body_bytes_max).await.map_err(|why| broken(why.to_string()))?;
+        let body = body
+            .collect(body_bytes_max)
+            .await
+            .map_err(|why| broken(why.to_string()))?;
         if body.is_none() {
             head.headers.remove(CONTENT_ENCODING);
         }
@@ -144,18 +157,37 @@ pub(in crate::proxy) async fn prepare(
         None => prepare_head(parts, Some(&info)),
     };
     let upgrade = prepared.inspect_err(|_| {
-        director.clone().observe(parts).into_iter().for_each(|exchange| dispatch.watch(exchange));
+        director
+            .clone()
+            .observe(parts)
+            .into_iter()
+            .for_each(|exchange| dispatch.watch(exchange));
     })?;
     let origin = origin(&parts.headers, info.address, |proxy| settings.trusts(proxy));
-    let Forwarding { backend, key, pin, body_bytes_max } =
-        match director.clone().direct(parts, origin, dispatch) {
-            Direction::Now(decided) => decided?,
-            Direction::Later(deciding) => deciding.await?,
-        };
-    body_bytes_max.into_iter().for_each(|bytes_max| dispatch.body.limit(bytes_max));
+    let Forwarding {
+        backend,
+        key,
+        pin,
+        body_bytes_max,
+    } = match director.clone().direct(parts, origin, dispatch) {
+        Direction::Now(decided) => decided?,
+        Direction::Later(deciding) => deciding.await?,
+    };
+    body_bytes_max
+        .into_iter()
+        .for_each(|bytes_max| dispatch.body.limit(bytes_max));
     let route = route_to(&backend, parts, upgrade.is_some())?;
     let exchange = dispatch.exchange.get().cloned();
-    Ok((backend, Route { key, pin, upgrade, exchange, ..route }))
+    Ok((
+        backend,
+        Route {
+            key,
+            pin,
+            upgrade,
+            exchange,
+            ..route
+        },
+    ))
 }
 
 fn route_to(backend: &Backend, parts: &mut Parts, is_upgrade: bool) -> Result<Route, Refusal> {
@@ -168,5 +200,8 @@ fn route_to(backend: &Backend, parts: &mut Parts, is_upgrade: bool) -> Result<Ro
     if (is_grpc || backend.is_http2) && !is_upgrade {
         prepare_http2(parts, backend.rules.instance_tls.is_some())?;
     }
-    Ok(Route { host: InstanceHost::of(backend), ..Route::to(service) })
+    Ok(Route {
+        host: InstanceHost::of(backend),
+        ..Route::to(service)
+    })
 }

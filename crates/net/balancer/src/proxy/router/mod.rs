@@ -105,25 +105,40 @@ pub(super) async fn serve_tcp(
     addresses: Addresses,
 ) {
     let ip = addresses.client.ip().to_canonical();
-    let Ok(Choice { backend, exchange, .. }) = session.clone().route(None, ip) else {
+    let Ok(Choice {
+        backend, exchange, ..
+    }) = session.clone().route(None, ip)
+    else {
         // An orderly close tells the caller's proxy that this is a denial, and no failure.
         let _ = timeout(DENIAL_TIME_MAX, client.shutdown()).await;
         return;
     };
     let carry = async {
-        let (service, dialer) = ((&*backend.rules, &*backend.service), backend.dialer(addresses));
+        let (service, dialer) = (
+            (&*backend.rules, &*backend.service),
+            backend.dialer(addresses),
+        );
         match Box::pin(tcp::connect(service, dialer, ip, Some(&*exchange))).await {
             Ok((instance, _open)) => {
                 drop(backend);
                 exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
                 let (of_client, of_instance) =
                     (socket_of(&client).probe(), instance_probe(&instance));
-                let instance = WatchedInstance { stream: instance, exchange: Some(&*exchange) };
-                let client = MeteredClient { stream: client, exchange: Some(&*exchange) };
+                let instance = WatchedInstance {
+                    stream: instance,
+                    exchange: Some(&*exchange),
+                };
+                let client = MeteredClient {
+                    stream: client,
+                    exchange: Some(&*exchange),
+                };
                 tunnel::carry((client, of_client), (instance, of_instance)).await;
             }
             Err(refusal) => {
-                refusal.failure.into_iter().for_each(|failure| exchange.fail(failure));
+                refusal
+                    .failure
+                    .into_iter()
+                    .for_each(|failure| exchange.fail(failure));
                 exchange.answer(refusal.status, &mut HeaderMap::new(), &refusal.text);
             }
         }

@@ -30,7 +30,12 @@ pub(in crate::proxy) fn prepare(
         Some(info) => origin(&parts.headers, info.address, |proxy| settings.trusts(proxy)),
         None => client.address.ip().to_canonical(),
     };
-    let Choice { backend, key, exchange, retries } = session.route(Some(parts), origin)?;
+    let Choice {
+        backend,
+        key,
+        exchange,
+        retries,
+    } = session.route(Some(parts), origin)?;
     parts.version = Version::HTTP_11;
     if (is_grpc || backend.is_http2) && upgrade.is_none() {
         prepare_http2(parts, backend.rules.instance_tls.is_some())?;
@@ -57,13 +62,20 @@ pub(in crate::proxy) fn rewrite_host(
     let is_name = |host: &&str| !host.starts_with('[') && host.parse::<IpAddr>().is_err();
     let host = match wanted {
         InstanceHost::OfRequest => return None,
-        InstanceHost::Name => address.rsplit_once(':').map(|(host, _)| host).filter(is_name)?,
+        InstanceHost::Name => address
+            .rsplit_once(':')
+            .map(|(host, _)| host)
+            .filter(is_name)?,
         InstanceHost::Address => address,
     };
     let mut uri = request.uri().clone().into_parts();
     match &mut uri.authority {
         Some(authority) => *authority = host.parse().ok()?,
-        None => drop(request.headers_mut().insert(HOST, HeaderValue::from_str(host).ok()?)),
+        None => drop(
+            request
+                .headers_mut()
+                .insert(HOST, HeaderValue::from_str(host).ok()?),
+        ),
     }
     *request.uri_mut() = Uri::from_parts(uri).ok()?;
     Some(())

@@ -88,7 +88,9 @@ struct Client(http2::SendRequest<StreamBody<Frames>>);
 
 impl Client {
     async fn connect(world: &World) -> Client {
-        let stream = tokio::net::TcpStream::connect(world.proxy.address()).await.unwrap();
+        let stream = tokio::net::TcpStream::connect(world.proxy.address())
+            .await
+            .unwrap();
         let client = http2::Builder::new(BoxingExecutor)
             .max_header_list_size(1 << 20)
             .handshake(TokioIo::new(stream));
@@ -102,7 +104,10 @@ impl Client {
         &mut self,
         kind: &str,
         metadata: &str,
-    ) -> (UnboundedSender<Result<Frame<Bytes>, Infallible>>, Response<Incoming>) {
+    ) -> (
+        UnboundedSender<Result<Frame<Bytes>, Infallible>>,
+        Response<Incoming>,
+    ) {
         let (messages, receiver) = unbounded_channel();
         messages.send(Ok(Frame::data(Bytes::from("one")))).unwrap();
         let request = Request::post("http://web/service/method").header("content-type", kind);
@@ -205,16 +210,23 @@ async fn a_call_that_was_not_begun_is_sent_again() {
     let is_good: Behaviour = |_, stream| serve(stream, good);
     // It closes its connection at the second call, and names the first as the last one.
     let closes: Behaviour = |_, stream| {
-        serve(
-            stream,
-            |id| if id == 1 { good(1) } else { frame(7, 0, 0, &[0, 0, 0, 1, 0, 0, 0, 0]) },
-        );
+        serve(stream, |id| {
+            if id == 1 {
+                good(1)
+            } else {
+                frame(7, 0, 0, &[0, 0, 0, 1, 0, 0, 0, 0])
+            }
+        });
     };
     let is_full: Behaviour = |_, stream| {
         let mut calls = 0;
         serve(stream, |id| {
             calls += 1;
-            if calls % 2 == 1 { frame(3, 0, id, &REFUSED_STREAM) } else { good(id) }
+            if calls % 2 == 1 {
+                frame(3, 0, id, &REFUSED_STREAM)
+            } else {
+                good(id)
+            }
         });
     };
     for behaviours in [&[refuses, is_good][..], &[closes], &[is_full]] {
@@ -242,7 +254,10 @@ async fn metadata_can_be_as_long_as_a_head_of_http1() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quiet_call_that_ends_is_unavailable() {
     let response_timeout = Duration::from_millis(200).into();
-    let settings = LoadBalancer { response_timeout, ..LoadBalancer::default() };
+    let settings = LoadBalancer {
+        response_timeout,
+        ..LoadBalancer::default()
+    };
     let world = World::start(settings, &[|_, stream| serve(stream, good)]);
     let (_messages, answer) = Client::connect(&world).await.begin(GRPC, "").await;
     assert_eq!(answer.status(), 504);
@@ -253,7 +268,11 @@ async fn a_quiet_call_that_ends_is_unavailable() {
         let (_, _, id) = frames.next().unwrap();
         frames.send(&frame(1, 4, id, &[0x88]));
         // If it closed with unread data, the balancer could lose the head.
-        frames.0.get_ref().shutdown(std::net::Shutdown::Write).unwrap();
+        frames
+            .0
+            .get_ref()
+            .shutdown(std::net::Shutdown::Write)
+            .unwrap();
         while frames.next().is_some() {}
     };
     let world = World::start(LoadBalancer::default(), &[dies]);
@@ -267,7 +286,11 @@ async fn a_quiet_call_that_ends_is_unavailable() {
 async fn only_grpc_itself_needs_http2() {
     let world = World::start(LoadBalancer::default(), &[answers]);
     let mut client = Client::connect(&world).await;
-    for kind in ["application/grpc-web+proto", "application/grpc-web-text", "application/json"] {
+    for kind in [
+        "application/grpc-web+proto",
+        "application/grpc-web-text",
+        "application/json",
+    ] {
         assert_eq!(client.status(kind).await, 200, "{kind}");
     }
     for kind in [GRPC, "application/grpc+proto", "Application/gRPC; x=y"] {
@@ -284,7 +307,10 @@ async fn an_instance_with_tls_sees_the_scheme_and_the_host() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let instance = spawn(async move {
-        let stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+        let stream = acceptor
+            .accept(listener.accept().await.unwrap().0)
+            .await
+            .unwrap();
         let mut connection = h2::server::handshake(stream).await.unwrap();
         let (request, mut answer) = connection.accept().await.unwrap().unwrap();
         answer.send_response(Response::new(()), true).unwrap();
@@ -293,7 +319,10 @@ async fn an_instance_with_tls_sees_the_scheme_and_the_host() {
         assert!(!request.headers().contains_key("host"));
     });
     let instance_server_name = "web.test".to_owned();
-    let settings = LoadBalancer { instance_server_name, ..LoadBalancer::default() };
+    let settings = LoadBalancer {
+        instance_server_name,
+        ..LoadBalancer::default()
+    };
     let world = World::with_tls(settings, &of_instances, vec![address]);
     assert_eq!(Client::connect(&world).await.status(GRPC).await, 200);
     instance.await.unwrap();
@@ -306,7 +335,9 @@ async fn call_until_end(mut client: Client, answered: Arc<Semaphore>) {
         messages.send(Ok(Frame::data(Bytes::from("one")))).unwrap();
         drop(messages);
         let request = Request::post("http://web/service/method").header("content-type", GRPC);
-        let request = request.header("x-metadata", "").body(StreamBody::new(Frames(receiver)));
+        let request = request
+            .header("x-metadata", "")
+            .body(StreamBody::new(Frames(receiver)));
         match client.0.try_send_request(request.unwrap()).await {
             Ok(answer) => {
                 let body = answer.into_body().collect().await.unwrap();
@@ -333,7 +364,10 @@ fn ask_until_end(address: SocketAddr, answered: &Semaphore) {
     let mut client = BufReader::new(std::net::TcpStream::connect(address).unwrap());
     let mut is_last = false;
     while !is_last {
-        client.get_mut().write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n").unwrap();
+        client
+            .get_mut()
+            .write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")
+            .unwrap();
         let head = read_head(&mut client).unwrap();
         assert!(head.starts_with("HTTP/1.1 200"), "{head}");
         client.read_exact(&mut [0; 9]).unwrap();
@@ -367,7 +401,13 @@ async fn no_request_fails_while_the_rules_change_and_the_balancer_ends() {
         let mut followed = Vec::new();
         for retries in 0..4 {
             some_answers().await;
-            followed.push(change(&world, LoadBalancer { retries, ..LoadBalancer::default() }));
+            followed.push(change(
+                &world,
+                LoadBalancer {
+                    retries,
+                    ..LoadBalancer::default()
+                },
+            ));
         }
         some_answers().await;
         shut_down(world).await;
@@ -400,9 +440,18 @@ async fn calls_use_up_their_retries_if_an_instance_takes_none() {
             frame(7, 0, 0, &[0; 8])
         });
     };
-    let world = World::start(LoadBalancer { retries: 0, ..peers::quick() }, &[refuses]);
+    let world = World::start(
+        LoadBalancer {
+            retries: 0,
+            ..peers::quick()
+        },
+        &[refuses],
+    );
     let channel = peers::Channel::open(&world).await;
     let statuses = futures_util::future::join_all((0..50).map(|_| channel.call("/ok"))).await;
-    assert!(statuses.iter().all(|status| (502..=503).contains(status)), "{statuses:?}");
+    assert!(
+        statuses.iter().all(|status| (502..=503).contains(status)),
+        "{statuses:?}"
+    );
     assert!(CALLS.load(Relaxed) <= 50, "{CALLS:?}");
 }

@@ -13,7 +13,10 @@ fn logs_connections_in(_: usize, stream: TcpStream) {
     while let Some(head) = read_head(&mut stream) {
         is_known |= head.contains("authorization");
         let status = if is_known { 200 } else { 401 };
-        send(&mut stream, &format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n"));
+        send(
+            &mut stream,
+            &format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n"),
+        );
     }
 }
 
@@ -25,8 +28,10 @@ fn a_connection_that_is_logged_in_stays_with_its_client() {
         "Proxy-Authorization: ntlm\tdA==",
         "Authorization: x, NTLM dA==",
     ] {
-        let world =
-            World::start(LoadBalancer::default(), &[logs_connections_in, logs_connections_in]);
+        let world = World::start(
+            LoadBalancer::default(),
+            &[logs_connections_in, logs_connections_in],
+        );
         let strangers = || {
             Vec::from_iter((0..4).map(|_| status(&mut client_with(&world, &format!("{GET}\r\n")))))
         };
@@ -49,7 +54,10 @@ async fn a_login_by_http2_counts_for_one_request() {
     let Channel(sender) = Channel::open(&world).await;
     for (header, expected) in [("authorization", 200), ("x-other", 401)] {
         let request = hyper::Request::get("http://web/").header(header, "Negotiate dA==");
-        let (response, _) = sender.clone().send_request(request.body(()).unwrap(), true).unwrap();
+        let (response, _) = sender
+            .clone()
+            .send_request(request.body(()).unwrap(), true)
+            .unwrap();
         assert_eq!(in_time(response).await.unwrap().status(), expected);
     }
 }
@@ -72,22 +80,38 @@ fn a_request_without_a_clear_target_is_refused() {
 
 #[test]
 fn an_instance_gets_the_path_that_the_routes_have_seen() {
-    let routes =
-        vec![Route { path: "/%70ublic/".into(), service: "web".into(), ..Route::default() }];
-    let (proxy, mut services) =
-        start(LoadBalancer { routes, ..LoadBalancer::default() }, &TlsConfigs::default());
-    let (web, instance) =
-        (services.try_recv().unwrap(), World::start(LoadBalancer::default(), &[echoes]));
+    let routes = vec![Route {
+        path: "/%70ublic/".into(),
+        service: "web".into(),
+        ..Route::default()
+    }];
+    let (proxy, mut services) = start(
+        LoadBalancer {
+            routes,
+            ..LoadBalancer::default()
+        },
+        &TlsConfigs::default(),
+    );
+    let (web, instance) = (
+        services.try_recv().unwrap(),
+        World::start(LoadBalancer::default(), &[echoes]),
+    );
     web.set(instances(&instance.addresses));
-    let world = World { proxy, web, _services: services, addresses: Vec::new() };
+    let world = World {
+        proxy,
+        web,
+        _services: services,
+        addresses: Vec::new(),
+    };
     for (path, expected) in [
         ("/admin/../public/a?b/../c", "GET /public/a?b/../c HTTP"),
         ("/public//%7ea", "GET /public//%7ea HTTP"),
         ("/public/%2e%2e/admin", "HTTP/1.1 404"),
         ("/public/..%2Fadmin", "HTTP/1.1 400"),
     ] {
-        let answer = world
-            .request(&format!("GET {path} HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n"));
+        let answer = world.request(&format!(
+            "GET {path} HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n"
+        ));
         assert!(answer.contains(expected), "{path}: {answer}");
     }
 }
@@ -98,8 +122,13 @@ async fn no_trailer_describes_the_client() {
     let settings = quick();
     let world = World::of(settings, vec![address]);
     let (_response, mut body) = Channel::open(&world).await.begin("/held");
-    let names =
-        ["x-forwarded-client-cert", "x_forwarded_for", "x.real.ip", "authorization", "x-sum"];
+    let names = [
+        "x-forwarded-client-cert",
+        "x_forwarded_for",
+        "x.real.ip",
+        "authorization",
+        "x-sum",
+    ];
     let trailers = names.map(|name| (name.parse().unwrap(), "1".parse().unwrap()));
     body.send_data(Bytes::from("a"), false).unwrap();
     body.send_trailers(HeaderMap::from_iter(trailers)).unwrap();
@@ -113,8 +142,15 @@ fn a_folded_header_arrives_whole() {
     let (world, listener) = with_listener(LoadBalancer::default());
     let mut client = client_with(&world, "GET / HTTP/1.1\r\nHost: web\r\n\r\n");
     let (mut instance, _) = next_request(&listener);
-    send(&mut instance, "HTTP/1.1 204 X\r\nSet-Cookie: a=1;\r\n\tSecure;\r\n HttpOnly\r\n\r\n");
-    assert!(read_head(&mut client).unwrap().contains("set-cookie: a=1; Secure; HttpOnly\r\n"));
+    send(
+        &mut instance,
+        "HTTP/1.1 204 X\r\nSet-Cookie: a=1;\r\n\tSecure;\r\n HttpOnly\r\n\r\n",
+    );
+    assert!(
+        read_head(&mut client)
+            .unwrap()
+            .contains("set-cookie: a=1; Secure; HttpOnly\r\n")
+    );
 }
 
 #[test]
@@ -123,7 +159,10 @@ fn an_old_client_can_tell_a_cut_response_from_a_whole_one() {
     for (end, is_whole) in [("", false), ("0\r\n\r\n", true)] {
         let mut client = client_with(&world, "GET / HTTP/1.0\r\n\r\n");
         let (mut instance, _) = next_request(&listener);
-        send(&mut instance, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n");
+        send(
+            &mut instance,
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n",
+        );
         assert_eq!(status(&mut client), "200");
         send(&mut instance, end);
         drop(instance);

@@ -104,9 +104,20 @@ impl Session for Hop {
 
     fn route(self: Rc<Self>, head: Option<&mut Parts>, _: IpAddr) -> Result<Choice, Refusal> {
         let is_secret = head.is_some_and(|head| head.uri.path() == "/secret");
-        let denial = if is_secret { self.denial.clone() } else { CancellationToken::new() };
-        let exchange = Rc::new(RevocableExchange(Mutex::new(Box::pin(denial.cancelled_owned()))));
-        Ok(Choice { backend: self.backend.clone(), key: 0, retries: None, exchange })
+        let denial = if is_secret {
+            self.denial.clone()
+        } else {
+            CancellationToken::new()
+        };
+        let exchange = Rc::new(RevocableExchange(Mutex::new(Box::pin(
+            denial.cancelled_owned(),
+        ))));
+        Ok(Choice {
+            backend: self.backend.clone(),
+            key: 0,
+            retries: None,
+            exchange,
+        })
     }
 
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
@@ -126,7 +137,13 @@ impl Hop {
     fn to(backend: Backend, address: SocketAddr, is_http: bool) -> Hop {
         backend.instances.set(instances(&[address]));
         let denial = CancellationToken::new();
-        Hop { backend: backend.into(), is_http, tls: None, connections: None, denial }
+        Hop {
+            backend: backend.into(),
+            is_http,
+            tls: None,
+            connections: None,
+            denial,
+        }
     }
 
     fn start(self) -> World {
@@ -134,7 +151,12 @@ impl Hop {
         let admission = Arc::new(router::admission::ByRouter(Arc::new(self)));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Proxy::start(Rules::of_admission(admission, quick()), &listener, 1).unwrap();
-        World { proxy, web, _services: mpsc::channel(1).1, addresses: Vec::new() }
+        World {
+            proxy,
+            web,
+            _services: mpsc::channel(1).1,
+            addresses: Vec::new(),
+        }
     }
 }
 
@@ -148,10 +170,18 @@ struct Pair {
 impl Pair {
     fn start(side: Side, is_http: bool, instance: SocketAddr) -> Pair {
         let (client_tls, server_tls) = tls_configs();
-        let settings = LoadBalancer { service: "web".to_owned(), retries: 0, ..quick() };
+        let settings = LoadBalancer {
+            service: "web".to_owned(),
+            retries: 0,
+            ..quick()
+        };
         let connections = Connections::default();
 
-        let mut inner = Hop::to(Backend::new(settings.clone(), None).unwrap(), instance, is_http);
+        let mut inner = Hop::to(
+            Backend::new(settings.clone(), None).unwrap(),
+            instance,
+            is_http,
+        );
         inner.tls = Some(server_tls.into());
         inner.connections = (side == Side::Destination).then(|| connections.clone());
         let denial = inner.denial.clone();
@@ -163,7 +193,12 @@ impl Pair {
             backend.lifetimes = Some(Arc::new(move |_| connections.add()));
         }
         let caller = Hop::to(backend, destination.proxy.address(), is_http).start();
-        Pair { caller, _destination: destination, connections, denial }
+        Pair {
+            caller,
+            _destination: destination,
+            connections,
+            denial,
+        }
     }
 }
 
@@ -204,20 +239,35 @@ impl Stream {
         let (request, mut respond) = in_time(calls.recv()).await.unwrap();
         let at_instance = respond.send_response(Response::new(()), false).unwrap();
         let at_client = in_time(response).await.unwrap().into_body();
-        Stream { at_client, at_instance, _upload: (upload, request.into_body()) }
+        Stream {
+            at_client,
+            at_instance,
+            _upload: (upload, request.into_body()),
+        }
     }
 
     async fn assert_is_open(&mut self) {
-        self.at_instance.send_data(Bytes::from_static(b"tick"), false).unwrap();
-        assert_eq!(in_time(self.at_client.data()).await.unwrap().unwrap(), "tick");
+        self.at_instance
+            .send_data(Bytes::from_static(b"tick"), false)
+            .unwrap();
+        assert_eq!(
+            in_time(self.at_client.data()).await.unwrap().unwrap(),
+            "tick"
+        );
     }
 
     /// Waits until the call has ended at both ends, and returns its gRPC status.
     async fn status(mut self) -> String {
         let (_, trailers) = in_time(read_all(self.at_client)).await.unwrap();
         // The instance sees a reset of the stream, or the end of its connection.
-        let _ = in_time(std::future::poll_fn(|context| self.at_instance.poll_reset(context))).await;
-        trailers.unwrap()["grpc-status"].to_str().unwrap().to_owned()
+        let _ = in_time(std::future::poll_fn(|context| {
+            self.at_instance.poll_reset(context)
+        }))
+        .await;
+        trailers.unwrap()["grpc-status"]
+            .to_str()
+            .unwrap()
+            .to_owned()
     }
 }
 
@@ -285,14 +335,21 @@ fn a_tcp_connection_outlasts_its_retirement_and_is_reset_at_its_end() {
 #[test]
 fn a_balancer_without_a_router_resets_a_connection_to_an_instance_at_its_end() {
     let (client_tls, server_tls) = tls_configs();
-    let settings = LoadBalancer { service: "web".to_owned(), protocol: Protocol::Tcp, ..quick() };
+    let settings = LoadBalancer {
+        service: "web".to_owned(),
+        protocol: Protocol::Tcp,
+        ..quick()
+    };
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let backend = Backend::new(settings.clone(), None).unwrap();
     let mut inner = Hop::to(backend, listener.local_addr().unwrap(), false);
     inner.tls = Some(server_tls.into());
     let destination = inner.start();
 
-    let tls = TlsConfigs { of_clients: None, of_instances: Some(client_tls.into()) };
+    let tls = TlsConfigs {
+        of_clients: None,
+        of_instances: Some(client_tls.into()),
+    };
     let (mut rules, mut services) = Rules::new(settings, &tls, Instance::default()).unwrap();
     let connections = Connections::default();
     let source = connections.clone();
@@ -300,12 +357,20 @@ fn a_balancer_without_a_router_resets_a_connection_to_an_instance_at_its_end() {
     let web = services.try_recv().unwrap();
     web.set(instances(&[destination.proxy.address()]));
     let proxy = Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap();
-    let caller = World { proxy, web, _services: services, addresses: Vec::new() };
+    let caller = World {
+        proxy,
+        web,
+        _services: services,
+        addresses: Vec::new(),
+    };
 
     let mut client = client_with(&caller, "first\r\n\r\n");
     let _instance = next_request(&listener);
     connections.first().end.cancel();
-    assert_eq!(client.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+    assert_eq!(
+        client.read(&mut [0]).unwrap_err().kind(),
+        io::ErrorKind::ConnectionReset
+    );
 }
 
 #[tokio::test]
@@ -332,7 +397,10 @@ fn a_deregistered_instance_gets_no_request_over_an_open_connection() {
         let mut client = BufReader::new(world.connect());
         for (number, address) in world.addresses.iter().enumerate() {
             world.web.set(instances(&[*address]));
-            send(&mut client, &format!("GET / HTTP/1.1\r\nHost: web\r\n{login}\r\n"));
+            send(
+                &mut client,
+                &format!("GET / HTTP/1.1\r\nHost: web\r\n{login}\r\n"),
+            );
             assert_eq!(status(&mut client), "200");
             let mut body = [0; 9];
             client.read_exact(&mut body).unwrap();
@@ -343,7 +411,10 @@ fn a_deregistered_instance_gets_no_request_over_an_open_connection() {
 
 #[test]
 fn an_idle_connection_is_not_reused_after_its_timeout() {
-    let limits = Limits { instance_idle_timeout: Duration::from_nanos(1), ..Limits::default() };
+    let limits = Limits {
+        instance_idle_timeout: Duration::from_nanos(1),
+        ..Limits::default()
+    };
     let (world, listener) = with_listener(LoadBalancer { limits, ..quick() });
     let mut client = BufReader::new(world.connect());
     let mut open = Vec::new();

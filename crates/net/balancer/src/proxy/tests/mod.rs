@@ -55,16 +55,26 @@ impl World {
         tls: &TlsConfigs,
         addresses: Vec<SocketAddr>,
     ) -> World {
-        let settings = LoadBalancer { service: "web".to_owned(), ..settings };
+        let settings = LoadBalancer {
+            service: "web".to_owned(),
+            ..settings
+        };
         let (proxy, mut services) = start(settings, tls);
         let web = services.try_recv().unwrap();
         web.set(instances(&addresses));
-        World { proxy, web, _services: services, addresses }
+        World {
+            proxy,
+            web,
+            _services: services,
+            addresses,
+        }
     }
 
     pub(super) fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(self.proxy.address()).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        stream
+            .set_read_timeout(Some(Duration::from_secs(20)))
+            .unwrap();
         stream
     }
 
@@ -94,11 +104,17 @@ fn start(settings: LoadBalancer, tls: &TlsConfigs) -> (Proxy, mpsc::Receiver<Ins
 const CONNECTIONS_MAX: u32 = 100;
 
 fn small() -> LoadBalancer {
-    with_limits(Limits { max_connections: CONNECTIONS_MAX, ..Limits::default() })
+    with_limits(Limits {
+        max_connections: CONNECTIONS_MAX,
+        ..Limits::default()
+    })
 }
 
 fn with_limits(limits: Limits) -> LoadBalancer {
-    LoadBalancer { limits, ..LoadBalancer::default() }
+    LoadBalancer {
+        limits,
+        ..LoadBalancer::default()
+    }
 }
 
 fn instances(addresses: &[SocketAddr]) -> Vec<Instance> {
@@ -145,7 +161,11 @@ fn sends_endless_headers(_: usize, stream: TcpStream) {
     let mut stream = BufReader::new(stream);
     let _ = read_head(&mut stream);
     let _ = stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\n");
-    while stream.get_mut().write_all(b"x-endless: 0123456789\r\n").is_ok() {}
+    while stream
+        .get_mut()
+        .write_all(b"x-endless: 0123456789\r\n")
+        .is_ok()
+    {}
 }
 
 fn sends_garbage(_: usize, stream: TcpStream) {
@@ -158,7 +178,9 @@ fn sends_garbage(_: usize, stream: TcpStream) {
 fn echoes(_: usize, stream: TcpStream) {
     let mut stream = BufReader::new(stream);
     while let Some(head) = read_head(&mut stream) {
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: "));
         let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         stream.read_exact(&mut body).unwrap();
         if head.contains("transfer-encoding: chunked") {
@@ -167,7 +189,10 @@ fn echoes(_: usize, stream: TcpStream) {
         }
         let is_last = head.contains("Connection: close");
         let text = head + &String::from_utf8(body).unwrap();
-        let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}", text.len());
+        let answer = format!(
+            "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}",
+            text.len()
+        );
         stream.get_mut().write_all(answer.as_bytes()).unwrap();
         if is_last {
             return;
@@ -178,8 +203,9 @@ fn echoes(_: usize, stream: TcpStream) {
 #[test]
 fn requests_go_to_all_instances_in_turn() {
     let world = World::start(LoadBalancer::default(), &[answers, answers, answers]);
-    let bodies: Vec<_> =
-        (0..6).map(|_| world.get().split("\r\n\r\n").nth(1).unwrap().to_owned()).collect();
+    let bodies: Vec<_> = (0..6)
+        .map(|_| world.get().split("\r\n\r\n").nth(1).unwrap().to_owned())
+        .collect();
     let expected = ["instance0", "instance1", "instance2"];
     assert_eq!(bodies, [expected, expected].concat());
 }
@@ -210,7 +236,10 @@ fn a_short_body_is_sent_again_if_the_request_may_be_repeated() {
     let put = "PUT / HTTP/1.1\r\nHost: web\r\nContent-Length: 4\r\nConnection: close\r\n\r\nbody";
     for _ in 0..4 {
         let answer = world.request(put);
-        assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("body"), "{answer}");
+        assert!(
+            answer.starts_with("HTTP/1.1 200") && answer.ends_with("body"),
+            "{answer}"
+        );
     }
 }
 
@@ -218,15 +247,23 @@ fn a_short_body_is_sent_again_if_the_request_may_be_repeated() {
 #[test]
 fn a_slow_request_is_not_carried_out_twice() {
     let response_timeout = Duration::from_millis(300).into();
-    let settings = LoadBalancer { response_timeout, ..LoadBalancer::default() };
+    let settings = LoadBalancer {
+        response_timeout,
+        ..LoadBalancer::default()
+    };
     let world = World::start(settings, &[hangs, answers]);
-    let statuses: Vec<_> = (0..4).map(|_| world.get().get(9..12).unwrap().to_owned()).collect();
+    let statuses: Vec<_> = (0..4)
+        .map(|_| world.get().get(9..12).unwrap().to_owned())
+        .collect();
     assert_eq!(statuses, ["504", "200", "504", "200"]);
 }
 
 /// Settings for the same service, with its instance.
 pub(super) fn change(world: &World, settings: LoadBalancer) -> mpsc::Receiver<Instances> {
-    let settings = LoadBalancer { service: "web".to_owned(), ..settings };
+    let settings = LoadBalancer {
+        service: "web".to_owned(),
+        ..settings
+    };
     let (rules, followed) =
         Rules::new(settings, &TlsConfigs::default(), Instance::default()).unwrap();
     world.proxy.change(rules);
@@ -241,14 +278,29 @@ fn a_change_of_the_rules_keeps_connections_and_instances() {
     let mut ask = |expected: &str| {
         client.get_mut().write_all(request.as_bytes()).unwrap();
         let head = read_head(&mut client).unwrap();
-        assert!(head.starts_with(expected) && !head.contains("connection: close"), "{head}");
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-        client.read_exact(&mut vec![0; length.unwrap().parse().unwrap()]).unwrap();
+        assert!(
+            head.starts_with(expected) && !head.contains("connection: close"),
+            "{head}"
+        );
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: "));
+        client
+            .read_exact(&mut vec![0; length.unwrap().parse().unwrap()])
+            .unwrap();
     };
     ask("HTTP/1.1 200");
     // This request begins before the change, and ends after it.
-    other.write_all(b"POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 4\r\n\r\nbo").unwrap();
-    let mut followed = change(&world, LoadBalancer { retries: 0, ..LoadBalancer::default() });
+    other
+        .write_all(b"POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 4\r\n\r\nbo")
+        .unwrap();
+    let mut followed = change(
+        &world,
+        LoadBalancer {
+            retries: 0,
+            ..LoadBalancer::default()
+        },
+    );
     ask("HTTP/1.1 200");
     let web = followed.try_recv().unwrap();
     web.set(Vec::new());
@@ -258,19 +310,36 @@ fn a_change_of_the_rules_keeps_connections_and_instances() {
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     // Other instances are selected, so the earlier ones are no help.
     let tags = vec!["v2".to_owned()];
-    let mut followed = change(&world, LoadBalancer { tags, ..LoadBalancer::default() });
-    followed.try_recv().unwrap().set(instances(&world.addresses));
+    let mut followed = change(
+        &world,
+        LoadBalancer {
+            tags,
+            ..LoadBalancer::default()
+        },
+    );
+    followed
+        .try_recv()
+        .unwrap()
+        .set(instances(&world.addresses));
     ask("HTTP/1.1 200");
 }
 
 #[test]
 fn a_service_that_the_new_rules_do_not_have_is_left() {
     let world = World::start(LoadBalancer::default(), &[answers]);
-    let settings = LoadBalancer { service: "api".to_owned(), ..LoadBalancer::default() };
+    let settings = LoadBalancer {
+        service: "api".to_owned(),
+        ..LoadBalancer::default()
+    };
     let (rules, _followed) =
         Rules::new(settings, &TlsConfigs::default(), Instance::default()).unwrap();
     world.proxy.change(rules);
-    let services = world.proxy.observer().status().into_iter().map(|known| known.service);
+    let services = world
+        .proxy
+        .observer()
+        .status()
+        .into_iter()
+        .map(|known| known.service);
     assert_eq!(services.collect::<Vec<_>>(), ["api"]);
 }
 
@@ -281,12 +350,18 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
     let listen = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (clients, instance) = (listen().await, listen().await);
     let (service, protocol) = ("web".to_owned(), Protocol::Tcp);
-    let settings = LoadBalancer { service, protocol, ..LoadBalancer::default() };
+    let settings = LoadBalancer {
+        service,
+        protocol,
+        ..LoadBalancer::default()
+    };
     let (rules, mut followed) =
         Rules::new(settings, &TlsConfigs::default(), Instance::default()).unwrap();
     let web = followed.try_recv().unwrap();
     assert!(web.set(instances(&[instance.local_addr().unwrap()])));
-    let mut client = tokio::net::TcpStream::connect(clients.local_addr().unwrap()).await.unwrap();
+    let mut client = tokio::net::TcpStream::connect(clients.local_addr().unwrap())
+        .await
+        .unwrap();
     let (stream, address) = clients.accept().await.unwrap();
     let stream = Socket::new(stream, Limits::default().dead_peer_timeout, None);
     let uses = async {
@@ -305,7 +380,11 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
 #[tokio::test]
 async fn the_end_of_a_full_balancer_takes_no_longer_than_it_may() {
     let (protocol, drain_timeout) = (Protocol::Tcp, Duration::from_millis(100).into());
-    let settings = LoadBalancer { protocol, drain_timeout, ..small() };
+    let settings = LoadBalancer {
+        protocol,
+        drain_timeout,
+        ..small()
+    };
     let greets: Behaviour = |_, mut stream| {
         let _ = stream.write_all(b"x");
         let _ = stream.read(&mut [0]);
@@ -333,9 +412,18 @@ fn the_end_of_a_balancer_loses_no_request() {
     let mut clients = [world.connect(), world.connect()].map(BufReader::new);
     let request = b"GET / HTTP/1.1\r\nHost: web\r\n\r\n";
     clients[0].get_mut().write_all(request).unwrap();
-    assert!(read_head(&mut clients[0]).unwrap().starts_with("HTTP/1.1 200"));
+    assert!(
+        read_head(&mut clients[0])
+            .unwrap()
+            .starts_with("HTTP/1.1 200")
+    );
     clients[0].read_exact(&mut [0; 9]).unwrap();
-    let World { proxy, web, _services, .. } = world;
+    let World {
+        proxy,
+        web,
+        _services,
+        ..
+    } = world;
     let address = proxy.address();
     let ending = std::thread::spawn(move || drop(proxy));
     while TcpStream::connect(address).is_ok() {
@@ -344,7 +432,10 @@ fn the_end_of_a_balancer_loses_no_request() {
     for client in &mut clients {
         client.get_mut().write_all(request).unwrap();
         let head = read_head(client).unwrap();
-        assert!(head.starts_with("HTTP/1.1 200") && head.contains("connection: close"), "{head}");
+        assert!(
+            head.starts_with("HTTP/1.1 200") && head.contains("connection: close"),
+            "{head}"
+        );
     }
     ending.join().unwrap();
     drop((web, _services));
@@ -356,8 +447,14 @@ fn a_client_whose_upload_is_refused_gets_the_answer() {
     fn refuses(stream: &mut BufReader<TcpStream>) {
         read_head(stream).unwrap();
         let body = "no".repeat(10_000);
-        let head = format!("HTTP/1.1 401 Unauthorized\r\nContent-Length: {}\r\n", body.len());
-        stream.get_mut().write_all((head + "\r\n" + &body).as_bytes()).unwrap();
+        let head = format!(
+            "HTTP/1.1 401 Unauthorized\r\nContent-Length: {}\r\n",
+            body.len()
+        );
+        stream
+            .get_mut()
+            .write_all((head + "\r\n" + &body).as_bytes())
+            .unwrap();
     }
     let reads_on: Behaviour = |_, stream| {
         let mut stream = BufReader::new(stream);
@@ -373,13 +470,21 @@ fn a_client_whose_upload_is_refused_gets_the_answer() {
     let upload = |world: &World| {
         let mut stream = world.connect();
         let body = vec![b'x'; 8 << 20];
-        write!(stream, "POST / HTTP/1.1\r\nHost: web\r\nContent-Length: {}\r\n\r\n", body.len())
-            .unwrap();
+        write!(
+            stream,
+            "POST / HTTP/1.1\r\nHost: web\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        )
+        .unwrap();
         stream.write_all(&body).unwrap();
         let mut stream = BufReader::new(stream);
         let head = read_head(&mut stream).unwrap();
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-        stream.read_exact(&mut vec![0; length.unwrap().parse().unwrap()]).unwrap();
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: "));
+        stream
+            .read_exact(&mut vec![0; length.unwrap().parse().unwrap()])
+            .unwrap();
         head.get(9..12).unwrap().to_owned()
     };
     for behaviour in [reads_on, closes, reads_no_more] {
@@ -405,7 +510,9 @@ fn a_client_whose_head_is_refused_gets_the_answer_after_its_upload() {
         let length = body.len();
         let head = format!("POST / HTTP/1.1\r\nHost: web\r\n{headers}Content-Length: {length}");
         stream.write_all((head + "\r\n\r\n").as_bytes()).unwrap();
-        stream.write_all(&body).unwrap_or_else(|error| panic!("{name}: {error}"));
+        stream
+            .write_all(&body)
+            .unwrap_or_else(|error| panic!("{name}: {error}"));
         let head = read_head(&mut BufReader::new(stream)).unwrap();
         assert_eq!(head.get(9..12).unwrap(), status, "{name}");
     }
@@ -414,9 +521,14 @@ fn a_client_whose_head_is_refused_gets_the_answer_after_its_upload() {
 #[test]
 fn idle_connections_give_way_to_new_ones() {
     let world = World::start(small(), &[answers]);
-    let mut idle: Vec<_> = (0..CONNECTIONS_MAX).map(|_| BufReader::new(world.connect())).collect();
+    let mut idle: Vec<_> = (0..CONNECTIONS_MAX)
+        .map(|_| BufReader::new(world.connect()))
+        .collect();
     for client in &mut idle {
-        client.get_mut().write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n").unwrap();
+        client
+            .get_mut()
+            .write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")
+            .unwrap();
         assert!(read_head(client).is_some());
     }
     assert!(world.get().contains("instance0"));
@@ -438,10 +550,20 @@ fn early_hints_reach_the_client_at_once() {
     let mut client = BufReader::new(world.connect());
     let head = "POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 1\r\n\r\n";
     client.get_mut().write_all(head.as_bytes()).unwrap();
-    assert_eq!(read_head(&mut client).unwrap(), "HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\n");
+    assert_eq!(
+        read_head(&mut client).unwrap(),
+        "HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\n"
+    );
     client.get_mut().write_all(b"x").unwrap();
-    assert_eq!(read_head(&mut client).unwrap(), "HTTP/1.1 102 Processing\r\n\r\n");
-    assert!(read_head(&mut client).unwrap().starts_with("HTTP/1.1 200 OK\r\n"));
+    assert_eq!(
+        read_head(&mut client).unwrap(),
+        "HTTP/1.1 102 Processing\r\n\r\n"
+    );
+    assert!(
+        read_head(&mut client)
+            .unwrap()
+            .starts_with("HTTP/1.1 200 OK\r\n")
+    );
 }
 
 #[test]
@@ -471,8 +593,14 @@ fn old_and_sloppy_clients_and_servers_understand_each_other() {
     let answer = world.request("GET /?q={\"a\":<b>} HTTP/1.0\r\n\r\n");
     let (_, seen) = answer.split_once("\r\n\r\n").unwrap();
     assert!(answer.starts_with("HTTP/1.0 200"), "{answer}");
-    assert!(seen.starts_with("GET /?q={%22a%22:%3Cb%3E} HTTP/1.1\r\n"), "{answer}");
-    assert!(seen.contains("\r\nhost: web\r\n") && seen.ends_with("\r\n\r\n"), "{answer}");
+    assert!(
+        seen.starts_with("GET /?q={%22a%22:%3Cb%3E} HTTP/1.1\r\n"),
+        "{answer}"
+    );
+    assert!(
+        seen.contains("\r\nhost: web\r\n") && seen.ends_with("\r\n\r\n"),
+        "{answer}"
+    );
 }
 
 /// Such as Python's `http.server`.
@@ -488,9 +616,15 @@ fn a_client_keeps_its_connection_if_an_instance_is_old() {
     let world = World::start(LoadBalancer::default(), &[is_old, is_old]);
     let mut client = BufReader::new(world.connect());
     for body in ["ok", "2\r\nok\r\n0\r\n\r\n"].repeat(2) {
-        client.get_mut().write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n").unwrap();
+        client
+            .get_mut()
+            .write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")
+            .unwrap();
         let head = read_head(&mut client).unwrap();
-        assert!(head.starts_with("HTTP/1.1 200") && !head.contains("connection:"), "{head}");
+        assert!(
+            head.starts_with("HTTP/1.1 200") && !head.contains("connection:"),
+            "{head}"
+        );
         let mut read = vec![0; body.len()];
         client.read_exact(&mut read).unwrap();
         assert_eq!(String::from_utf8(read).unwrap(), body);
@@ -520,7 +654,10 @@ fn without_an_instance_the_answer_says_why() {
     let world = World::start(LoadBalancer::default(), &[]);
     let answer = world.get();
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
-    assert!(answer.contains("the catalog has no instance of web"), "{answer}");
+    assert!(
+        answer.contains("the catalog has no instance of web"),
+        "{answer}"
+    );
 }
 
 #[test]
@@ -531,9 +668,15 @@ fn an_instance_sees_one_clear_request() {
          X-Forwarded-For: 1.2.3.4\r\nContent-Length: 3\r\n\r\nabc",
     );
     let (_, seen) = answer.split_once("\r\n\r\n").unwrap();
-    assert!(seen.starts_with("POST /a?b HTTP/1.1\r\n") && seen.ends_with("\r\n\r\nabc"), "{seen}");
+    assert!(
+        seen.starts_with("POST /a?b HTTP/1.1\r\n") && seen.ends_with("\r\n\r\nabc"),
+        "{seen}"
+    );
     assert!(seen.contains("x-forwarded-for: 127.0.0.1\r\n"), "{seen}");
-    assert!(!seen.contains("x-hop") && !seen.contains("1.2.3.4"), "{seen}");
+    assert!(
+        !seen.contains("x-hop") && !seen.contains("1.2.3.4"),
+        "{seen}"
+    );
 }
 
 /// Requests that another server could read in two ways. None of them makes an instance see the
@@ -545,32 +688,88 @@ fn ambiguous_requests_are_refused_or_made_clear() {
     let length = hidden.len();
     let chunked = "Transfer-Encoding: chunked\r\n";
     for (name, status, headers, body) in [
-        ("two lengths", 400, format!("Content-Length: 0\r\nContent-Length: {length}\r\n"), ""),
-        ("a list of lengths", 400, format!("Content-Length: 0, {length}\r\n"), ""),
-        ("a length with a sign", 400, format!("Content-Length: +{length}\r\n"), ""),
-        ("a length and chunks", 200, format!("Content-Length: {length}\r\n{chunked}"), "0\r\n\r\n"),
-        ("another encoding", 400, "Transfer-Encoding: x\r\n".to_owned(), ""),
+        (
+            "two lengths",
+            400,
+            format!("Content-Length: 0\r\nContent-Length: {length}\r\n"),
+            "",
+        ),
+        (
+            "a list of lengths",
+            400,
+            format!("Content-Length: 0, {length}\r\n"),
+            "",
+        ),
+        (
+            "a length with a sign",
+            400,
+            format!("Content-Length: +{length}\r\n"),
+            "",
+        ),
+        (
+            "a length and chunks",
+            200,
+            format!("Content-Length: {length}\r\n{chunked}"),
+            "0\r\n\r\n",
+        ),
+        (
+            "another encoding",
+            400,
+            "Transfer-Encoding: x\r\n".to_owned(),
+            "",
+        ),
         (
             "chunks inside of something",
             400,
             "Transfer-Encoding: chunked, x\r\n".to_owned(),
             "0\r\n\r\n",
         ),
-        ("a space before the colon", 400, format!("Content-Length : {length}\r\n"), ""),
-        ("a folded line", 400, format!("X-A: b\r\n Content-Length: {length}\r\n"), ""),
-        ("a bare line feed", 200, format!("X-A: b\nContent-Length: {length}\r\n"), ""),
-        ("an odd size of a chunk", 400, chunked.to_owned(), "0x0\r\n\r\n"),
-        ("a chunk that is too long", 400, chunked.to_owned(), "1\r\nab0\r\n\r\n"),
+        (
+            "a space before the colon",
+            400,
+            format!("Content-Length : {length}\r\n"),
+            "",
+        ),
+        (
+            "a folded line",
+            400,
+            format!("X-A: b\r\n Content-Length: {length}\r\n"),
+            "",
+        ),
+        (
+            "a bare line feed",
+            200,
+            format!("X-A: b\nContent-Length: {length}\r\n"),
+            "",
+        ),
+        (
+            "an odd size of a chunk",
+            400,
+            chunked.to_owned(),
+            "0x0\r\n\r\n",
+        ),
+        (
+            "a chunk that is too long",
+            400,
+            chunked.to_owned(),
+            "1\r\nab0\r\n\r\n",
+        ),
     ] {
         let mut stream = BufReader::new(world.connect());
         let request = format!("POST / HTTP/1.1\r\nHost: web\r\n{headers}\r\n{body}{hidden}");
         stream.get_mut().write_all(request.as_bytes()).unwrap();
         let head = read_head(&mut stream).unwrap();
-        assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{name}: {head}");
+        assert!(
+            head.starts_with(&format!("HTTP/1.1 {status}")),
+            "{name}: {head}"
+        );
         if status == 200 {
             let mut body = vec![0; 8];
             let read = stream.read_exact(&mut body);
-            assert!(read.is_ok() && body == *b"POST / H", "{name}: {read:?}, {head}");
+            assert!(
+                read.is_ok() && body == *b"POST / H",
+                "{name}: {read:?}, {head}"
+            );
         }
     }
 }
@@ -602,7 +801,10 @@ fn a_short_body_has_a_length_whatever_the_method() {
         "GET / HTTP/1.1\r\nHost: web\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n\
          4\r\nbody\r\n0\r\n\r\n",
     );
-    assert!(answer.contains("content-length: 4\r\n") && answer.ends_with("body"), "{answer}");
+    assert!(
+        answer.contains("content-length: 4\r\n") && answer.ends_with("body"),
+        "{answer}"
+    );
 }
 
 #[test]
@@ -620,7 +822,10 @@ fn a_long_body_without_a_length_arrives_in_chunks() {
             count += size;
         }
         let text = count.to_string();
-        let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}", text.len());
+        let answer = format!(
+            "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}",
+            text.len()
+        );
         stream.get_mut().write_all(answer.as_bytes()).unwrap();
     }
     let world = World::start(LoadBalancer::default(), &[counts]);
@@ -642,7 +847,10 @@ fn another_protocol_stays_open_when_instances_change() {
         stream.get_mut().write_all(answer.as_bytes()).unwrap();
         let mut line = String::new();
         while stream.read_line(&mut line).is_ok_and(|read| read > 0) {
-            stream.get_mut().write_all(std::mem::take(&mut line).as_bytes()).unwrap();
+            stream
+                .get_mut()
+                .write_all(std::mem::take(&mut line).as_bytes())
+                .unwrap();
         }
     }
     let world = World::start(LoadBalancer::default(), &[upgrades]);
@@ -682,16 +890,30 @@ pub(super) fn tls() -> (TlsConfigs, TlsConfigs) {
     let self_signed = rcgen::generate_simple_self_signed(["web.test".to_owned()]).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let server = rustls::ServerConfig::builder_with_provider(provider.clone());
-    let server = server.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let server = server
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let key = self_signed.signing_key.serialize_der().try_into().unwrap();
-    let server = server.with_single_cert(vec![self_signed.cert.der().clone()], key).unwrap();
+    let server = server
+        .with_single_cert(vec![self_signed.cert.der().clone()], key)
+        .unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(self_signed.cert.der().clone()).unwrap();
     let client = rustls::ClientConfig::builder_with_provider(provider);
     let client = client.with_safe_default_protocol_versions().unwrap();
     let client = client.with_root_certificates(roots).with_no_client_auth();
-    let of_clients = TlsConfigs { of_clients: Some(server.into()), of_instances: None };
-    (of_clients, TlsConfigs { of_clients: None, of_instances: Some(client.into()) })
+    let of_clients = TlsConfigs {
+        of_clients: Some(server.into()),
+        of_instances: None,
+    };
+    (
+        of_clients,
+        TlsConfigs {
+            of_clients: None,
+            of_instances: Some(client.into()),
+        },
+    )
 }
 
 /// Two balancers, with TLS between them.
@@ -700,17 +922,27 @@ fn clients_and_instances_can_have_tls() {
     let (of_clients, of_instances) = tls();
     for protocol in [Protocol::Http, Protocol::Tcp] {
         let inner = World::start(LoadBalancer::default(), &[echoes]);
-        let settings = LoadBalancer { protocol, ..LoadBalancer::default() };
+        let settings = LoadBalancer {
+            protocol,
+            ..LoadBalancer::default()
+        };
         let addresses = inner.addresses.clone();
         let inner = World::with_tls(settings.clone(), &of_clients, addresses);
         let outer = |server_name: &str| {
             let instance_server_name = server_name.to_owned();
-            let settings = LoadBalancer { instance_server_name, ..settings.clone() };
+            let settings = LoadBalancer {
+                instance_server_name,
+                ..settings.clone()
+            };
             World::with_tls(settings, &of_instances, vec![inner.proxy.address()])
         };
         let answer = outer("web.test").get();
         assert!(answer.contains("GET / HTTP/1.1\r\n"), "{answer}");
-        assert_eq!(answer.contains("proto=https"), protocol == Protocol::Http, "{answer}");
+        assert_eq!(
+            answer.contains("proto=https"),
+            protocol == Protocol::Http,
+            "{answer}"
+        );
         let answer = outer("").get();
         match protocol {
             Protocol::Http => assert!(answer.contains("invalid peer certificate"), "{answer}"),
@@ -723,11 +955,18 @@ fn clients_and_instances_can_have_tls() {
 
 #[test]
 fn a_request_names_its_service() {
-    let settings = LoadBalancer { service: "*".to_owned(), ..LoadBalancer::default() };
+    let settings = LoadBalancer {
+        service: "*".to_owned(),
+        ..LoadBalancer::default()
+    };
     let (proxy, mut services) = start(settings, &TlsConfigs::default());
     let ask = |host: &str| {
         let mut stream = TcpStream::connect(proxy.address()).unwrap();
-        write!(stream, "GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").unwrap();
+        write!(
+            stream,
+            "GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"
+        )
+        .unwrap();
         let mut answer = String::new();
         let _ = stream.read_to_string(&mut answer);
         answer
@@ -737,24 +976,43 @@ fn a_request_names_its_service() {
         let asked = scope.spawn(|| ask("web.service.consul"));
         let web = services.blocking_recv().unwrap();
         assert_eq!(web.service(), "web");
-        assert!(web.take_over(b"[]", &Default::default()).is_none(), "it is not followed further");
+        assert!(
+            web.take_over(b"[]", &Default::default()).is_none(),
+            "it is not followed further"
+        );
         drop(web);
         let answer = asked.join().unwrap();
-        assert!(answer.contains("the catalog has no instance of web"), "{answer}");
+        assert!(
+            answer.contains("the catalog has no instance of web"),
+            "{answer}"
+        );
     });
 }
 
 #[test]
 fn an_upload_goes_on_after_an_early_success() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let world = World::of(LoadBalancer::default(), vec![listener.local_addr().unwrap()]);
+    let world = World::of(
+        LoadBalancer::default(),
+        vec![listener.local_addr().unwrap()],
+    );
     let mut client = BufReader::new(world.connect());
-    write!(client.get_mut(), "POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 4\r\n\r\nab")
-        .unwrap();
+    write!(
+        client.get_mut(),
+        "POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 4\r\n\r\nab"
+    )
+    .unwrap();
     let mut instance = BufReader::new(listener.accept().unwrap().0);
-    instance.get_ref().set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    instance
+        .get_ref()
+        .set_read_timeout(Some(Duration::from_secs(20)))
+        .unwrap();
     read_head(&mut instance).unwrap();
-    write!(instance.get_mut(), "HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n").unwrap();
+    write!(
+        instance.get_mut(),
+        "HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n"
+    )
+    .unwrap();
     assert!(read_head(&mut client).unwrap().starts_with("HTTP/1.1 202"));
     client.get_mut().write_all(b"cd").unwrap();
     let mut body = [0; 4];
@@ -770,5 +1028,9 @@ fn an_answer_with_another_transfer_coding_is_refused() {
         let answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n";
         stream.get_mut().write_all(answer).unwrap();
     };
-    assert!(World::start(LoadBalancer::default(), &[packs]).get().starts_with("HTTP/1.1 502"));
+    assert!(
+        World::start(LoadBalancer::default(), &[packs])
+            .get()
+            .starts_with("HTTP/1.1 502")
+    );
 }

@@ -20,11 +20,18 @@ impl Chain {
         let settings = LoadBalancer {
             max_requests: u32::MAX,
             drain_timeout: Duration::ZERO.into(),
-            ..with_limits(Limits { stream_window_bytes: 65_535, ..Limits::default() })
+            ..with_limits(Limits {
+                stream_window_bytes: 65_535,
+                ..Limits::default()
+            })
         };
         let (address, calls) = http2_instance(instance).await;
         let inner = World::of(settings.clone(), vec![address]);
-        Chain { outer: World::of(settings, vec![inner.proxy.address()]), _inner: inner, calls }
+        Chain {
+            outer: World::of(settings, vec![inner.proxy.address()]),
+            _inner: inner,
+            calls,
+        }
     }
 
     async fn next_call(&mut self) -> Call {
@@ -71,7 +78,9 @@ impl Nuisance {
             Nuisance::Cancellations => {
                 let calls = Vec::from_iter((0..100).map(|_| channel.begin("/ok")));
                 tokio::task::yield_now().await;
-                calls.into_iter().for_each(|(_, mut body)| body.send_reset(Reason::CANCEL));
+                calls
+                    .into_iter()
+                    .for_each(|(_, mut body)| body.send_reset(Reason::CANCEL));
                 return None;
             }
             Nuisance::LongMetadata => {
@@ -84,15 +93,19 @@ impl Nuisance {
         let (response, upload) = channel.begin("/held");
         let (request, mut respond) = chain.next_call().await;
         let mut download = respond.send_response(Response::new(()), false).unwrap();
-        let (response, request) =
-            (in_time(response).await.unwrap().into_body(), request.into_body());
+        let (response, request) = (
+            in_time(response).await.unwrap().into_body(),
+            request.into_body(),
+        );
         let (count, length) = match self {
             Nuisance::UnreadUpload | Nuisance::UnreadDownload => (1, 2 << 20),
             Nuisance::SmallMessagesUp | Nuisance::SmallMessagesDown => (8000, 26),
             Nuisance::EmptyFrames => (300, 0),
             _ => {
                 let trailers = [("x-long".parse().unwrap(), long.parse().unwrap())];
-                download.send_trailers(trailers.into_iter().collect()).unwrap();
+                download
+                    .send_trailers(trailers.into_iter().collect())
+                    .unwrap();
                 let (_, trailers) = in_time(read_all(response)).await.unwrap();
                 assert_eq!(trailers.unwrap()["grpc-status"], "14");
                 return None;
@@ -105,7 +118,12 @@ impl Nuisance {
             _ => (response, download, (request, upload)),
         };
         (0..count).for_each(|_| writer.send_data(vec![0; length].into(), false).unwrap());
-        Some(Paused { reader, writer, bytes: count * length, _rest: Box::new(rest) })
+        Some(Paused {
+            reader,
+            writer,
+            bytes: count * length,
+            _rest: Box::new(rest),
+        })
     }
 }
 
@@ -114,21 +132,34 @@ async fn calls_go_on_whatever_others_do_and_paused_ones_lose_nothing() {
     let seed = std::env::var("SEED").map_or_else(|_| random(), |seed| seed.parse().unwrap());
     println!("SEED={seed}");
     let mut chain = Chain::start(&roomy()).await;
-    let channels = [Channel::open(&chain.outer).await, Channel::open(&chain.outer).await];
+    let channels = [
+        Channel::open(&chain.outer).await,
+        Channel::open(&chain.outer).await,
+    ];
     let (_, mut bystander) = channels[0].begin("/held");
     let (watched, _respond) = chain.next_call().await;
     let mut script = Vec::from_iter([Nuisance::ALL; 2].concat().into_iter().enumerate());
     script.sort_by_key(|(number, _)| hash_of(&number.to_be_bytes(), seed));
     let mut paused = Vec::new();
     for (number, nuisance) in script {
-        paused.extend(nuisance.play(&mut chain, &channels[number / Nuisance::ALL.len()]).await);
+        paused.extend(
+            nuisance
+                .play(&mut chain, &channels[number / Nuisance::ALL.len()])
+                .await,
+        );
         for channel in &channels {
             assert_eq!(channel.call("/ok").await, 200, "after {nuisance:?}");
         }
     }
     bystander.send_data("end".into(), true).unwrap();
     assert_eq!(in_time(read_all(watched.into_body())).await.unwrap().0, 3);
-    for Paused { reader, mut writer, bytes, _rest } in paused {
+    for Paused {
+        reader,
+        mut writer,
+        bytes,
+        _rest,
+    } in paused
+    {
         writer.send_data(Bytes::new(), true).unwrap();
         assert_eq!(in_time(read_all(reader)).await.unwrap().0, bytes);
     }
@@ -194,8 +225,12 @@ async fn trailers_beyond_the_limit_of_an_instance_never_reach_it() {
     let channel = Channel::open(&world).await;
     let (response, mut body) = channel.begin("/held");
     let (request, _respond) = in_time(calls.recv()).await.unwrap();
-    let field = ("x-long".parse().unwrap(), "x".repeat(12 << 10).parse().unwrap());
-    body.send_trailers(hyper::HeaderMap::from_iter([field])).unwrap();
+    let field = (
+        "x-long".parse().unwrap(),
+        "x".repeat(12 << 10).parse().unwrap(),
+    );
+    body.send_trailers(hyper::HeaderMap::from_iter([field]))
+        .unwrap();
     let error = in_time(read_all(request.into_body())).await.unwrap_err();
     assert!(error.is_reset() && error.is_remote(), "{error}");
     assert_eq!(in_time(response).await.unwrap().status(), 400);

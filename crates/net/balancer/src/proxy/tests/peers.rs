@@ -13,19 +13,28 @@ pub const WAIT_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Settings for a balancer that does not wait for its clients at the end.
 pub fn quick() -> LoadBalancer {
-    LoadBalancer { drain_timeout: Duration::ZERO.into(), ..LoadBalancer::default() }
+    LoadBalancer {
+        drain_timeout: Duration::ZERO.into(),
+        ..LoadBalancer::default()
+    }
 }
 
 /// A balancer whose only instance is a listener.
 pub fn with_listener(settings: LoadBalancer) -> (World, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    (World::of(settings, vec![listener.local_addr().unwrap()]), listener)
+    (
+        World::of(settings, vec![listener.local_addr().unwrap()]),
+        listener,
+    )
 }
 
 /// The instance's next connection, and the head of its first request.
 pub fn next_request(listener: &TcpListener) -> (BufReader<TcpStream>, String) {
     let mut instance = BufReader::new(listener.accept().unwrap().0);
-    instance.get_ref().set_read_timeout(Some(WAIT_TIME_MAX)).unwrap();
+    instance
+        .get_ref()
+        .set_read_timeout(Some(WAIT_TIME_MAX))
+        .unwrap();
     let head = read_head(&mut instance).unwrap();
     (instance, head)
 }
@@ -46,7 +55,9 @@ pub fn status(stream: &mut BufReader<TcpStream>) -> String {
 }
 
 pub async fn in_time<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(WAIT_TIME_MAX, future).await.expect("it is stuck")
+    tokio::time::timeout(WAIT_TIME_MAX, future)
+        .await
+        .expect("it is stuck")
 }
 
 /// Boxes the task, because tokio's task is compiled again for each type of future.
@@ -56,7 +67,9 @@ pub fn spawn(task: impl Future + Send + 'static) -> tokio::task::JoinHandle<()> 
 
 /// Ends a balancer on another thread, because it waits for clients that need this one.
 pub async fn shut_down(world: World) {
-    tokio::task::spawn_blocking(move || drop(world)).await.unwrap();
+    tokio::task::spawn_blocking(move || drop(world))
+        .await
+        .unwrap();
 }
 
 /// One call as an instance gets it.
@@ -74,7 +87,9 @@ pub async fn http2_instance(
             stream.set_nodelay(true).unwrap();
             let (handshake, sender) = (builder.handshake(stream), sender.clone());
             spawn(async move {
-                let Ok(mut connection) = handshake.await else { return };
+                let Ok(mut connection) = handshake.await else {
+                    return;
+                };
                 while let Some(Ok(call)) = connection.accept().await {
                     match call.0.uri().path() {
                         "/ok" => drop(spawn(answer(call))),
@@ -90,15 +105,22 @@ pub async fn http2_instance(
 /// An instance in which no stream holds up another.
 pub fn roomy() -> h2::server::Builder {
     let mut builder = h2::server::Builder::new();
-    builder.initial_connection_window_size(1 << 30).data_frame_budget(usize::MAX);
-    builder.max_pending_accept_reset_streams(4096).max_header_list_size(1 << 20);
+    builder
+        .initial_connection_window_size(1 << 30)
+        .data_frame_budget(usize::MAX);
+    builder
+        .max_pending_accept_reset_streams(4096)
+        .max_header_list_size(1 << 20);
     builder
 }
 
 /// Reads the request, and answers with the status of a success.
 pub async fn answer((request, mut respond): Call) {
     read_all(request.into_body()).await.unwrap();
-    let response = Response::builder().header("grpc-status", "0").body(()).unwrap();
+    let response = Response::builder()
+        .header("grpc-status", "0")
+        .body(())
+        .unwrap();
     respond.send_response(response, true).unwrap();
 }
 
@@ -117,12 +139,19 @@ pub struct Channel(pub SendRequest<Bytes>);
 
 impl Channel {
     pub async fn open(world: &World) -> Channel {
-        let stream = tokio::net::TcpStream::connect(world.proxy.address()).await.unwrap();
+        let stream = tokio::net::TcpStream::connect(world.proxy.address())
+            .await
+            .unwrap();
         stream.set_nodelay(true).unwrap();
         let mut builder = h2::client::Builder::new();
-        builder.initial_connection_window_size(1 << 30).data_frame_budget(usize::MAX);
-        let (sender, connection) =
-            builder.max_concurrent_reset_streams(4096).handshake(stream).await.unwrap();
+        builder
+            .initial_connection_window_size(1 << 30)
+            .data_frame_budget(usize::MAX);
+        let (sender, connection) = builder
+            .max_concurrent_reset_streams(4096)
+            .handshake(stream)
+            .await
+            .unwrap();
         spawn(connection);
         Channel(sender)
     }
@@ -137,7 +166,10 @@ impl Channel {
         (name, value): (&str, &str),
     ) -> (ResponseFuture, SendStream<Bytes>) {
         let request = Request::post(format!("http://web{path}")).header(name, value);
-        let request = request.header("content-type", "application/grpc").body(()).unwrap();
+        let request = request
+            .header("content-type", "application/grpc")
+            .body(())
+            .unwrap();
         self.0.clone().send_request(request, false).unwrap()
     }
 

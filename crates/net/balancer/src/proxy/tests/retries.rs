@@ -89,7 +89,11 @@ fn routed_with_failures(
     request_timeout: Duration,
     behaviours: &[Behaviour],
 ) -> (World, mpsc::UnboundedReceiver<Option<Failure>>) {
-    let World { addresses, _services, .. } = World::start(LoadBalancer::default(), behaviours);
+    let World {
+        addresses,
+        _services,
+        ..
+    } = World::start(LoadBalancer::default(), behaviours);
     let (service, request_timeout) = ("web".to_owned(), request_timeout.into());
     let settings = LoadBalancer {
         service,
@@ -99,12 +103,28 @@ fn routed_with_failures(
     };
     let backend = Arc::new(Backend::new(settings, None).unwrap());
     backend.instances.set(instances(&addresses));
-    let policy = RetryPolicy { count: 2, statuses: statuses.to_vec(), on_reset: false };
+    let policy = RetryPolicy {
+        count: 2,
+        statuses: statuses.to_vec(),
+        on_reset: false,
+    };
     let (web, (failures, reported)) = (backend.instances.clone(), mpsc::unbounded_channel());
-    let router = Arc::new(OneRoute { backend, retries: policy.into(), failures });
+    let router = Arc::new(OneRoute {
+        backend,
+        retries: policy.into(),
+        failures,
+    });
     let rules = Rules::of_router(router, Limits::default(), Vec::new());
     let proxy = Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap();
-    (World { proxy, web, _services, addresses }, reported)
+    (
+        World {
+            proxy,
+            web,
+            _services,
+            addresses,
+        },
+        reported,
+    )
 }
 
 const POST: &str = "POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 4\r\nConnection: close\r\n\r\n";
@@ -113,7 +133,10 @@ const POST: &str = "POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 4\r\nConnect
 fn fails(_: usize, stream: TcpStream) {
     let mut stream = BufReader::new(stream);
     read_head(&mut stream);
-    send(&mut stream, "HTTP/1.1 500 X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    send(
+        &mut stream,
+        "HTTP/1.1 500 X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
+    );
     let _ = io::copy(&mut stream, &mut io::sink());
 }
 
@@ -121,7 +144,10 @@ fn fails(_: usize, stream: TcpStream) {
 fn a_retry_goes_to_another_instance_with_the_whole_request() {
     for behaviours in [[fails, fails, echoes], [echoes, fails, fails]] {
         let answer = routed(&[500], Duration::ZERO, &behaviours).request(&format!("{POST}body"));
-        assert!(answer.contains("host: web\r\n") && answer.ends_with("body"), "{answer}");
+        assert!(
+            answer.contains("host: web\r\n") && answer.ends_with("body"),
+            "{answer}"
+        );
     }
 }
 
@@ -195,7 +221,10 @@ async fn a_call_is_retried_as_unavailable_if_a_sidecar_answers_503() {
     let settings = quick();
     let empty = World::start(settings, &[]);
     let world = routed(&[14], Duration::ZERO, &[]);
-    for addresses in [[empty.proxy.address(), address], [address, empty.proxy.address()]] {
+    for addresses in [
+        [empty.proxy.address(), address],
+        [address, empty.proxy.address()],
+    ] {
         let mut all = instances(&addresses);
         (all[0].id, all[1].id) = ("a".into(), "b".into());
         world.web.set(all);
@@ -208,8 +237,15 @@ async fn a_call_that_its_instance_cancels_is_cancelled_and_blames_nobody() {
     let (address, mut calls) = http2_instance(&roomy()).await;
     let world = World::of(quick(), vec![address]);
     let (response, _body) = Channel::open(&world).await.begin("/held");
-    in_time(calls.recv()).await.unwrap().1.send_reset(h2::Reason::CANCEL);
-    assert_eq!(in_time(response).await.unwrap_err().reason(), Some(h2::Reason::CANCEL));
+    in_time(calls.recv())
+        .await
+        .unwrap()
+        .1
+        .send_reset(h2::Reason::CANCEL);
+    assert_eq!(
+        in_time(response).await.unwrap_err().reason(),
+        Some(h2::Reason::CANCEL)
+    );
 
     // Neither does a protocol that it lacks.
     assert_eq!(Channel::open(&world).await.call("/ok").await, 200);
@@ -223,8 +259,16 @@ async fn a_refusal_does_not_prove_that_an_instance_knows_a_protocol() {
     let world = World::of(quick(), vec![address]);
     let channel = Channel::open(&world).await;
     let (response, _body) = channel.begin("/denied");
-    let denial = hyper::Response::builder().header("grpc-status", "7").body(()).unwrap();
-    in_time(calls.recv()).await.unwrap().1.send_response(denial, true).unwrap();
+    let denial = hyper::Response::builder()
+        .header("grpc-status", "7")
+        .body(())
+        .unwrap();
+    in_time(calls.recv())
+        .await
+        .unwrap()
+        .1
+        .send_response(denial, true)
+        .unwrap();
     in_time(response).await.unwrap();
     assert!(world.get().starts_with("HTTP/1.1 502"));
     assert_ne!(world.proxy.observer().status()[0].instances[0].errors, 0);
@@ -236,9 +280,19 @@ async fn a_request_that_its_instance_cancels_is_not_repeated() {
     let world = World::of(quick(), vec![address]);
     let request = hyper::Request::get("http://web/held").header("content-type", "application/grpc");
     let mut channel = Channel::open(&world).await;
-    let (response, _) = channel.0.send_request(request.body(()).unwrap(), true).unwrap();
-    in_time(calls.recv()).await.unwrap().1.send_reset(h2::Reason::CANCEL);
-    assert_eq!(in_time(response).await.unwrap_err().reason(), Some(h2::Reason::CANCEL));
+    let (response, _) = channel
+        .0
+        .send_request(request.body(()).unwrap(), true)
+        .unwrap();
+    in_time(calls.recv())
+        .await
+        .unwrap()
+        .1
+        .send_reset(h2::Reason::CANCEL);
+    assert_eq!(
+        in_time(response).await.unwrap_err().reason(),
+        Some(h2::Reason::CANCEL)
+    );
 }
 
 #[tokio::test]
@@ -264,10 +318,17 @@ async fn a_timeout_is_blamed_on_the_instance_only_if_the_client_has_kept_up() {
         assert_eq!(status(&mut http1), "200");
         let mut channel = Channel::open(&world).await;
         let request = hyper::Request::get("http://web/").body(()).unwrap();
-        let http2 = in_time(channel.0.send_request(request, true).unwrap().0).await.unwrap();
+        let http2 = in_time(channel.0.send_request(request, true).unwrap().0)
+            .await
+            .unwrap();
         assert_eq!(http2.status(), 200);
         let mut reported = Vec::new();
-        while reported.iter().filter(|failure| Option::is_none(failure)).count() < 2 {
+        while reported
+            .iter()
+            .filter(|failure| Option::is_none(failure))
+            .count()
+            < 2
+        {
             reported.push(in_time(failures.recv()).await.unwrap());
         }
         assert_eq!(Vec::from_iter(reported.into_iter().flatten()), expected);

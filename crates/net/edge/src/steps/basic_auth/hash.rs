@@ -56,12 +56,20 @@ impl PasswordHash {
             [whole] if whole.strip_prefix("{SHA}").is_some_and(is_sha1) => Scheme::Sha1,
             _ => return Err(HashError::Unknown),
         };
-        Ok(PasswordHash { text: text.to_owned(), scheme, accepted: Mutex::default() })
+        Ok(PasswordHash {
+            text: text.to_owned(),
+            scheme,
+            accepted: Mutex::default(),
+        })
     }
 
     /// One that takes as long, and remembers no password of this one.
     pub fn decoy(&self) -> PasswordHash {
-        PasswordHash { text: self.text.clone(), scheme: self.scheme, accepted: Mutex::default() }
+        PasswordHash {
+            text: self.text.clone(),
+            scheme: self.scheme,
+            accepted: Mutex::default(),
+        }
     }
 
     /// None if it takes [`PasswordHash::verify`]. A wrong password always does, or guessing would
@@ -79,14 +87,21 @@ impl PasswordHash {
         let is_own = |computed: String| is_same(computed.as_bytes(), self.text.as_bytes());
         let is_valid = match self.scheme {
             Scheme::Bcrypt { cost, salt, sum } => {
-                let key =
-                    Vec::from_iter(password.iter().copied().chain([0]).take(BCRYPT_KEY_BYTES_MAX));
+                let key = Vec::from_iter(
+                    password
+                        .iter()
+                        .copied()
+                        .chain([0])
+                        .take(BCRYPT_KEY_BYTES_MAX),
+                );
                 let [computed @ .., _] = bcrypt::bcrypt(cost, salt, &key);
                 is_same(&computed, &sum)
             }
-            Scheme::Md5(prefix) => {
-                is_own(md5_crypt(password, prefix, self.text.split('$').nth(2).unwrap_or_default()))
-            }
+            Scheme::Md5(prefix) => is_own(md5_crypt(
+                password,
+                prefix,
+                self.text.split('$').nth(2).unwrap_or_default(),
+            )),
             Scheme::Sha1 => {
                 let encoded = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password));
                 return is_own(format!("{{SHA}}{encoded}"));
@@ -111,12 +126,19 @@ fn bcrypt_of(cost: u32, digits: &str) -> Option<Scheme> {
     let base64 = GeneralPurpose::new(&BCRYPT, NO_PAD.with_decode_allow_trailing_bits(true));
     let (salt, sum) = digits.split_at_checked(22)?;
     let salt = base64.decode(salt).ok()?.try_into().ok()?;
-    Some(Scheme::Bcrypt { cost, salt, sum: base64.decode(sum).ok()?.try_into().ok()? })
+    Some(Scheme::Bcrypt {
+        cost,
+        salt,
+        sum: base64.decode(sum).ok()?.try_into().ok()?,
+    })
 }
 
 /// Takes the same time wherever they differ.
 fn is_same(one: &[u8], other: &[u8]) -> bool {
-    let difference = one.iter().zip(other).fold(0, |all, (one, other)| all | (one ^ other));
+    let difference = one
+        .iter()
+        .zip(other)
+        .fold(0, |all, (one, other)| all | (one ^ other));
     one.len() == other.len() && std::hint::black_box(difference) == 0
 }
 
@@ -135,12 +157,24 @@ fn md5_crypt(password: &[u8], prefix: &str, salt_text: &str) -> String {
             true => (&sum[..], password),
             false => (password, &sum[..]),
         };
-        let unless = |divisor, part| if round.is_multiple_of(divisor) { &[][..] } else { part };
+        let unless = |divisor, part| {
+            if round.is_multiple_of(divisor) {
+                &[][..]
+            } else {
+                part
+            }
+        };
         sum = md5::compute([first, unless(3, salt), unless(7, password), last].concat()).0;
     }
     // Groups of three bytes in this order give four digits each, the lowest first.
-    let groups: [&[usize]; 6] =
-        [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
+    let groups: [&[usize]; 6] = [
+        &[0, 6, 12],
+        &[1, 7, 13],
+        &[2, 8, 14],
+        &[3, 9, 15],
+        &[4, 10, 5],
+        &[11],
+    ];
     let mut text = format!("{prefix}{salt_text}$");
     for group in groups {
         let bytes = group.iter().filter_map(|position| sum.get(*position));
@@ -168,16 +202,26 @@ mod tests {
     fn hashes_of_other_programs_accept_only_their_password() {
         for (password, text) in [
             ("secret", "$apr1$Zx3.k9/q$9v0zz2TJUix7DJfR3yC/R."),
-            ("a longer pässword, above 16 bytes", "$apr1$s$c2hqS.uOn348eGinHP7Iz0"),
+            (
+                "a longer pässword, above 16 bytes",
+                "$apr1$s$c2hqS.uOn348eGinHP7Iz0",
+            ),
             ("", "$apr1$empty$2xqo3.Kvhs0trRzrejcx41"),
             ("secret", "$1$salt$ez2vlPGdaLYkJam5pWs/Y1"),
-            ("secret", "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW"),
+            (
+                "secret",
+                "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW",
+            ),
             ("secret", "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ="),
         ] {
             let hash = PasswordHash::parse(text).unwrap();
             assert!(!hash.verify(b"wrong"), "{text}");
             assert!(hash.verify(password.as_bytes()), "{text}");
-            assert_eq!(hash.verify_quickly(password.as_bytes()), Some(true), "{text}");
+            assert_eq!(
+                hash.verify_quickly(password.as_bytes()),
+                Some(true),
+                "{text}"
+            );
             assert_ne!(hash.verify_quickly(b"wrong"), Some(true), "{text}");
         }
     }
@@ -187,7 +231,10 @@ mod tests {
         let error = |text: &str| PasswordHash::parse(text).err();
         assert_eq!(error("secret"), Some(HashError::Unknown));
         assert_eq!(error("{SHA}c2hvcnQ="), Some(HashError::Unknown));
-        assert_eq!(error(&format!("$2y$15${}", "a".repeat(53))), Some(HashError::TooSlow));
+        assert_eq!(
+            error(&format!("$2y$15${}", "a".repeat(53))),
+            Some(HashError::TooSlow)
+        );
     }
 
     proptest! {

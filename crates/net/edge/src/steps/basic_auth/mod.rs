@@ -62,8 +62,11 @@ impl BasicAuth {
         for error in problems {
             tracing::warn!(%origin, %error, "a user of a route cannot log in");
         }
-        let realm =
-            auth.realm.replace(char::is_control, "").replace('\\', "\\\\").replace('"', "\\\"");
+        let realm = auth
+            .realm
+            .replace(char::is_control, "")
+            .replace('\\', "\\\\")
+            .replace('"', "\\\"");
         let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\"").into_bytes());
         BasicAuth {
             users,
@@ -92,7 +95,11 @@ impl BasicAuth {
         let lists = || [&self.users].into_iter().chain(of_file.as_deref());
         let own = lists().find_map(|users| users.find(&user));
         // The time of the response must not tell whether the user exists.
-        let decoy = || lists().find_map(Users::first).map(|hash| Arc::new(hash.decoy()));
+        let decoy = || {
+            lists()
+                .find_map(Users::first)
+                .map(|hash| Arc::new(hash.decoy()))
+        };
         let hash = own.cloned().or_else(decoy).ok_or_else(unauthorized)?;
         let is_valid = match hash.verify_quickly(&password) {
             Some(is_valid) => is_valid,
@@ -109,7 +116,11 @@ impl BasicAuth {
         }
         if let Some(name) = &self.user_header {
             remove_spellings(headers, name.as_str());
-            set(headers, name.clone(), user.into_bytes().try_into().map_err(|_| unauthorized())?);
+            set(
+                headers,
+                name.clone(),
+                user.into_bytes().try_into().map_err(|_| unauthorized())?,
+            );
         }
         Ok(())
     }
@@ -158,7 +169,10 @@ impl Default for Hashers {
     fn default() -> Hashers {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = Arc::new(Semaphore::new(cores.div_ceil(CORES_PER_HASHER)));
-        Hashers { threads, turns: Mutex::default() }
+        Hashers {
+            threads,
+            turns: Mutex::default(),
+        }
     }
 }
 
@@ -173,7 +187,10 @@ impl Credentials {
         let decoded = STANDARD.decode(encoded.trim()).ok()?;
         let mut parts = decoded.splitn(2, |byte| *byte == b':');
         let user = str::from_utf8(parts.next()?).ok()?.to_owned();
-        Some(Credentials { user, password: parts.next()?.to_vec() })
+        Some(Credentials {
+            user,
+            password: parts.next()?.to_vec(),
+        })
     }
 }
 
@@ -181,7 +198,11 @@ impl Credentials {
 /// If the file cannot be read, or a user has a hash that cannot be used.
 pub(crate) fn check(auth: &model::BasicAuth) -> Result<(), UsersError> {
     auth.users_file.as_deref().map(users::read).transpose()?;
-    Users::of(&auth.users).1.into_iter().next().map_or(Ok(()), Err)
+    Users::of(&auth.users)
+        .1
+        .into_iter()
+        .next()
+        .map_or(Ok(()), Err)
 }
 
 /// For each route. More requests with a password that is not known yet get 503.
@@ -201,20 +222,36 @@ mod tests {
 
     #[tokio::test]
     async fn the_routes_of_one_service_share_one_turn() {
-        let hashers = Hashers { threads: Arc::new(Semaphore::new(1)), turns: Mutex::default() };
+        let hashers = Hashers {
+            threads: Arc::new(Semaphore::new(1)),
+            turns: Mutex::default(),
+        };
         let route = |service: &str| {
             let origin = Origin::Settings { position: 0 };
             let auth = BasicAuth::new(&Default::default(), &origin, &mut UserFiles::default());
-            BasicAuth { service: Some(service.to_owned()), ..auth }
+            BasicAuth {
+                service: Some(service.to_owned()),
+                ..auth
+            }
         };
         let hash =
             || Arc::new(PasswordHash::parse("$apr1$Zx3.k9/q$9v0zz2TJUix7DJfR3yC/R.").unwrap());
         let (busy, other) = (route("busy"), route("other"));
         let turn = hashers.turn_of("busy").acquire_owned().await.unwrap();
         let mut waiting = pin!(busy.verify_slowly(hash(), b"wrong".to_vec(), &hashers));
-        assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(
+            waiting
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
         assert_eq!(Arc::strong_count(turn.semaphore()), 2);
-        assert_eq!(other.verify_slowly(hash(), b"secret".to_vec(), &hashers).await, Some(true));
+        assert_eq!(
+            other
+                .verify_slowly(hash(), b"secret".to_vec(), &hashers)
+                .await,
+            Some(true)
+        );
         drop(turn);
         assert_eq!(waiting.await, Some(false));
     }

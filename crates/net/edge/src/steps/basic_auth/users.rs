@@ -50,7 +50,10 @@ impl Users {
             // A comment may follow the hash.
             match PasswordHash::parse(hash.expose().split(':').next().unwrap_or_default()) {
                 Ok(hash) => drop(users.entry(name.clone()).or_insert(Arc::new(hash))),
-                Err(source) => problems.push(UsersError::Hash { user: name.clone(), source }),
+                Err(source) => problems.push(UsersError::Hash {
+                    user: name.clone(),
+                    source,
+                }),
             }
         }
         (Users(users), problems)
@@ -71,22 +74,29 @@ impl UserFiles {
             return file;
         }
         let (due_at, text) = (Some(Duration::ZERO).into(), Some(String::new()).into());
-        let file =
-            Arc::new(UsersFile { path: path.to_owned(), due_at, text, ..Default::default() });
+        let file = Arc::new(UsersFile {
+            path: path.to_owned(),
+            due_at,
+            text,
+            ..Default::default()
+        });
         self.0.insert(path.to_owned(), Arc::downgrade(&file));
         file.read_again();
         file
     }
 
     pub fn read_again(&mut self) {
-        self.0.retain(|_, file| file.upgrade().inspect(|file| file.read_again()).is_some());
+        self.0
+            .retain(|_, file| file.upgrade().inspect(|file| file.read_again()).is_some());
     }
 }
 
 impl UsersFile {
     /// The request that finds it due waits a moment for the disk. The others do not.
     pub async fn users(self: &Arc<Self>, now: Duration) -> Arc<Users> {
-        let is_due = lock(&self.due_at).take_if(|due_at| *due_at <= now).is_some();
+        let is_due = lock(&self.due_at)
+            .take_if(|due_at| *due_at <= now)
+            .is_some();
         if is_due {
             let file = self.clone();
             let reading = spawn_blocking(move || {
@@ -127,7 +137,9 @@ pub(super) fn read(path: &str) -> Result<String, UsersError> {
             return Err(io::Error::other("it is not a regular file"));
         }
         let mut bytes = Vec::new();
-        if File::open(path)?.take(USERS_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64
+        if File::open(path)?
+            .take(USERS_FILE_BYTES_MAX + 1)
+            .read_to_end(&mut bytes)? as u64
             > USERS_FILE_BYTES_MAX
         {
             return Err(io::Error::other(format!(
@@ -136,12 +148,18 @@ pub(super) fn read(path: &str) -> Result<String, UsersError> {
         }
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
-    read().map_err(|source| UsersError::File { path: path.to_owned(), source })
+    read().map_err(|source| UsersError::File {
+        path: path.to_owned(),
+        source,
+    })
 }
 
 fn parse(text: &str) -> Vec<User> {
     let lines = text.trim_start_matches('\u{feff}').lines();
-    lines.filter(|line| !line.trim_start().starts_with('#')).filter_map(User::parse).collect()
+    lines
+        .filter(|line| !line.trim_start().starts_with('#'))
+        .filter_map(User::parse)
+        .collect()
 }
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -165,7 +183,13 @@ mod tests {
         fs::write(&path, first).unwrap();
         let file = UserFiles::default().open(path.to_str().unwrap());
         let names = async |seconds| {
-            Vec::from_iter(file.users(Duration::from_secs(seconds)).await.0.keys().cloned())
+            Vec::from_iter(
+                file.users(Duration::from_secs(seconds))
+                    .await
+                    .0
+                    .keys()
+                    .cloned(),
+            )
         };
         assert_eq!(names(0).await, ["ann", "zoe"]);
         fs::write(&path, format!("bob:{HASH}")).unwrap();

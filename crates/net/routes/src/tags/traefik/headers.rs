@@ -18,7 +18,10 @@ pub(super) fn read(
     let mut steps = Vec::from_iter(https_redirect(options)?);
     if !steps.is_empty() {
         let difference = "it redirects as in Traefik 2, while Traefik 3 ignores it".to_owned();
-        let problem = Problem::Differs { option: options.name("sslredirect"), difference };
+        let problem = Problem::Differs {
+            option: options.name("sslredirect"),
+            difference,
+        };
         reader.warn(name, problem, Effect::Served);
     }
     let request = custom(options.take_below("customrequestheaders"))?;
@@ -43,27 +46,51 @@ pub(super) fn read(
 fn custom(mut options: Options<'_>) -> Result<Vec<HeaderEdit>, Problem> {
     let pairs = options.pairs()?;
     let each = |(header, value): (&str, &str)| {
-        let action = if value.is_empty() { HeaderAction::Remove } else { HeaderAction::Set };
+        let action = if value.is_empty() {
+            HeaderAction::Remove
+        } else {
+            HeaderAction::Set
+        };
         edit(&options.name(header), action, header, value)
     };
     pairs.into_iter().map(each).collect()
 }
 
 fn https_redirect(options: &mut Options<'_>) -> Result<Option<Step>, Problem> {
-    let status = match (options.flag("sslredirect")?, options.flag("ssltemporaryredirect")?) {
+    let status = match (
+        options.flag("sslredirect")?,
+        options.flag("ssltemporaryredirect")?,
+    ) {
         (false, false) => return Ok(None),
         (_, true) => RedirectStatus::Temporary,
         (true, false) => RedirectStatus::Permanent,
     };
-    Ok(Some(Step::Redirect(Redirect { target: RedirectTarget::Https { port: 443 }, status })))
+    Ok(Some(Step::Redirect(Redirect {
+        target: RedirectTarget::Https { port: 443 },
+        status,
+    })))
 }
 
 fn strict_transport(options: &mut Options<'_>) -> Result<Option<HeaderEdit>, Problem> {
-    let seconds = options.number::<u64>("stsseconds")?.filter(|seconds| *seconds > 0);
-    let subdomains = if options.flag("stsincludesubdomains")? { "; includeSubDomains" } else { "" };
-    let preload = if options.flag("stspreload")? { "; preload" } else { "" };
+    let seconds = options
+        .number::<u64>("stsseconds")?
+        .filter(|seconds| *seconds > 0);
+    let subdomains = if options.flag("stsincludesubdomains")? {
+        "; includeSubDomains"
+    } else {
+        ""
+    };
+    let preload = if options.flag("stspreload")? {
+        "; preload"
+    } else {
+        ""
+    };
     let is_forced = options.flag("forcestsheader")?;
-    let action = if is_forced { HeaderAction::Set } else { HeaderAction::SetOverTls };
+    let action = if is_forced {
+        HeaderAction::Set
+    } else {
+        HeaderAction::SetOverTls
+    };
     Ok(seconds.and_then(|seconds| {
         let value = format!("max-age={seconds}{subdomains}{preload}");
         HeaderEdit::new(action, "strict-transport-security", &value)
@@ -90,7 +117,10 @@ const SWITCHES: [(&str, &str, &str); 3] = [
 /// The option and its header. These come after the switches, and override them.
 const VALUES: [(&str, &str); 8] = [
     ("contentsecuritypolicy", "content-security-policy"),
-    ("contentsecuritypolicyreportonly", "content-security-policy-report-only"),
+    (
+        "contentsecuritypolicyreportonly",
+        "content-security-policy-report-only",
+    ),
     ("custombrowserxssvalue", "x-xss-protection"),
     ("customframeoptionsvalue", "x-frame-options"),
     ("featurepolicy", "feature-policy"),

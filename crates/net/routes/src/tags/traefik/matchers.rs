@@ -47,14 +47,21 @@ impl Translator<'_> {
 
     fn condition(&mut self, rule: &Rule, is_negated: bool) -> Result<Condition, Problem> {
         let mut each = |parts: &[Rule]| -> Result<Vec<Condition>, Problem> {
-            parts.iter().map(|part| self.condition(part, is_negated)).collect()
+            parts
+                .iter()
+                .map(|part| self.condition(part, is_negated))
+                .collect()
         };
         match rule {
             Rule::All(parts) => Ok(Condition::all(each(parts)?)),
             Rule::Any(parts) => {
                 let parts = each(parts)?;
                 let is_always = parts.contains(&Condition::ALWAYS);
-                Ok(if is_always { Condition::ALWAYS } else { Condition::any(parts) })
+                Ok(if is_always {
+                    Condition::ALWAYS
+                } else {
+                    Condition::any(parts)
+                })
             }
             Rule::Not(inner) => Ok(match self.condition(inner, !is_negated)? {
                 never if never == NEVER => Condition::ALWAYS,
@@ -76,7 +83,8 @@ impl Translator<'_> {
         match (self.protocol, name.as_str(), values.as_slice()) {
             (_, "clientip", _) => {
                 let all: Option<_> = values.iter().map(|text| parse_network(text).ok()).collect();
-                all.map(Condition::Client).ok_or_else(|| self.needs(matcher, "addresses"))
+                all.map(Condition::Client)
+                    .ok_or_else(|| self.needs(matcher, "addresses"))
             }
             (Protocol::Http, "host" | "hostheader", _) | (Protocol::Tcp, "hostsni", _) => {
                 any_of(values, |host| self.host(host))
@@ -92,24 +100,34 @@ impl Translator<'_> {
                 any_of(values, |path| self.path(matcher, path, false))
             }
             (Protocol::Http, "pathregexp", [regex]) => self.path_pattern(regex),
-            (Protocol::Http, "method", _) => {
-                any_of(values, |method| Ok(Condition::Method(method.to_ascii_uppercase())))
-            }
+            (Protocol::Http, "method", _) => any_of(values, |method| {
+                Ok(Condition::Method(method.to_ascii_uppercase()))
+            }),
             (Protocol::Http, "header" | "headers", [name, value]) if is_token(name) => {
                 let value = ValueMatch::Exact(value.clone());
-                Ok(Condition::Header { name: name.to_ascii_lowercase(), value })
+                Ok(Condition::Header {
+                    name: name.to_ascii_lowercase(),
+                    value,
+                })
             }
             (Protocol::Http, "headerregexp" | "headersregexp", [name, regex]) if is_token(name) => {
                 let value = ValueMatch::Regex(self.pattern(regex)?);
-                Ok(Condition::Header { name: name.to_ascii_lowercase(), value })
+                Ok(Condition::Header {
+                    name: name.to_ascii_lowercase(),
+                    value,
+                })
             }
             (Protocol::Http, "query", _) => self.query(matcher, values),
-            (Protocol::Http, "queryregexp", [name]) => {
-                Ok(Condition::Query { name: name.clone(), value: ValueMatch::Present })
-            }
+            (Protocol::Http, "queryregexp", [name]) => Ok(Condition::Query {
+                name: name.clone(),
+                value: ValueMatch::Present,
+            }),
             (Protocol::Http, "queryregexp", [name, regex]) => {
                 let value = ValueMatch::Regex(self.pattern(regex)?);
-                Ok(Condition::Query { name: name.clone(), value })
+                Ok(Condition::Query {
+                    name: name.clone(),
+                    value,
+                })
             }
             _ => {
                 let reason =
@@ -126,14 +144,19 @@ impl Translator<'_> {
         if is_host_name(host) {
             return Ok(Condition::host(host.trim_end_matches('.')));
         }
-        if let Some(domain) = host.strip_prefix("*.").filter(|domain| is_host_name(domain)) {
+        if let Some(domain) = host
+            .strip_prefix("*.")
+            .filter(|domain| is_host_name(domain))
+        {
             // Here, the star stands for one label.
             let regex = format!(r"^[^.]+\.{}$", regex::escape(&domain.to_ascii_lowercase()));
             let one_label = Condition::HostRegex(self.pattern(&regex)?);
             return Ok(Condition::all([Condition::host(host), one_label]));
         }
-        let reason =
-            format!("{:?} matches nothing; use a host name without a port", shortened(host));
+        let reason = format!(
+            "{:?} matches nothing; use a host name without a port",
+            shortened(host)
+        );
         self.oddities.push(invalid(&self.option, reason));
         Ok(NEVER)
     }
@@ -154,7 +177,11 @@ impl Translator<'_> {
             let end = if is_exact { "$" } else { "" };
             return self.path_pattern(&format!("^{}{end}", self.template(path, "[^/]+")?));
         }
-        Ok(if is_exact { Condition::path_exact(path) } else { Condition::path_prefix(path) })
+        Ok(if is_exact {
+            Condition::path_exact(path)
+        } else {
+            Condition::path_prefix(path)
+        })
     }
 
     fn path_pattern(&self, regex: &str) -> Result<Condition, Failure> {
@@ -174,19 +201,25 @@ impl Translator<'_> {
         };
         let pair = |text: &String| match text.split_once('=') {
             None => Err(self.needs(matcher, "values such as `name=value`")),
-            Some((name, "")) => {
-                Ok(Condition::Query { name: name.to_owned(), value: ValueMatch::Present })
-            }
+            Some((name, "")) => Ok(Condition::Query {
+                name: name.to_owned(),
+                value: ValueMatch::Present,
+            }),
             Some((name, value)) if self.is_template(value) => {
                 let pattern = self.pattern(&format!("^{}$", self.template(value, ".*")?))?;
-                Ok(Condition::Query { name: name.to_owned(), value: ValueMatch::Regex(pattern) })
+                Ok(Condition::Query {
+                    name: name.to_owned(),
+                    value: ValueMatch::Regex(pattern),
+                })
             }
             Some((name, value)) => Ok(exact(name, value)),
         };
         match values {
-            _ if self.syntax.map_or(has_pairs, |syntax| syntax == Syntax::V2) => {
-                values.iter().map(pair).collect::<Result<Vec<_>, _>>().map(Condition::all)
-            }
+            _ if self.syntax.map_or(has_pairs, |syntax| syntax == Syntax::V2) => values
+                .iter()
+                .map(pair)
+                .collect::<Result<Vec<_>, _>>()
+                .map(Condition::all),
             [name] => Ok(exact(name, "")),
             [name, value] => Ok(exact(name, value)),
             _ => Err(self.needs(matcher, "a name and a value")),
@@ -197,7 +230,9 @@ impl Translator<'_> {
     fn is_template(&self, text: &str) -> bool {
         let starts_variable = |(position, _)| {
             let (before, after) = text.split_at(position);
-            let is_escape = [r"\", r"\p", r"\P", r"\x"].iter().any(|end| before.ends_with(end));
+            let is_escape = [r"\", r"\p", r"\P", r"\x"]
+                .iter()
+                .any(|end| before.ends_with(end));
             let first = after.chars().nth(1);
             !is_escape && first.is_some_and(|first| first.is_alphabetic() || "_:".contains(first))
         };
@@ -223,7 +258,9 @@ impl Translator<'_> {
     }
 
     fn pattern(&self, regex: &str) -> Result<Pattern, Failure> {
-        self.reader.pattern(&self.option, regex).map_err(Failure::Untested)
+        self.reader
+            .pattern(&self.option, regex)
+            .map_err(Failure::Untested)
     }
 
     fn needs(&self, matcher: &str, what: &str) -> Failure {
@@ -235,7 +272,11 @@ fn any_of(
     values: &[String],
     mut each: impl FnMut(&str) -> Result<Condition, Failure>,
 ) -> Result<Condition, Failure> {
-    values.iter().map(|value| each(value)).collect::<Result<Vec<_>, _>>().map(Condition::any)
+    values
+        .iter()
+        .map(|value| each(value))
+        .collect::<Result<Vec<_>, _>>()
+        .map(Condition::any)
 }
 
 const NEVER: Condition = Condition::Any(Vec::new());

@@ -22,14 +22,21 @@ pub(super) fn read(
     let mut kinds = options.into_named().into_iter();
     let (Some((kind, options)), None) = (kinds.next(), kinds.next()) else {
         let problem = invalid(&option, "give each kind of middleware a name of its own");
-        return Middleware { parts: vec![Part::Closed(problem)], kind: None };
+        return Middleware {
+            parts: vec![Part::Closed(problem)],
+            kind: None,
+        };
     };
     let kind = kind.to_ascii_lowercase();
     let outcome = of_kind(reader, protocol, name, &kind, options);
     let may_do_more = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
     Middleware {
         parts: outcome.unwrap_or_else(|problem| vec![Part::Closed(problem)]),
-        kind: if may_do_more { None } else { Some(shortened(&kind)) },
+        kind: if may_do_more {
+            None
+        } else {
+            Some(shortened(&kind))
+        },
     }
 }
 
@@ -55,7 +62,10 @@ fn of_kind(
         (_, "chain") => {
             let names = own.list("middlewares")?;
             options.finish()?;
-            return Ok(names.into_iter().map(|name| reference(protocol, name)).collect());
+            return Ok(names
+                .into_iter()
+                .map(|name| reference(protocol, name))
+                .collect());
         }
         (_, "basicauth") => vec![protection::basic_auth(reader, name, own)?],
         (_, "forwardauth") => vec![protection::forward_auth(reader, name, own)?],
@@ -93,7 +103,10 @@ fn rewrite(
             let prefix = options.required("prefix")?;
             if prefix.ends_with('/') {
                 let difference = "its last slash is dropped, so remove that slash".to_owned();
-                let problem = Problem::Differs { option: options.name("prefix"), difference };
+                let problem = Problem::Differs {
+                    option: options.name("prefix"),
+                    difference,
+                };
                 reader.warn(name, problem, Effect::Served);
             }
             Rewrite::AddPrefix(prefix.to_owned())
@@ -101,15 +114,29 @@ fn rewrite(
         "replacepath" => Rewrite::ReplacePath(options.required("path")?.to_owned()),
         "replacepathregex" => Rewrite::ReplaceRegex {
             pattern: pattern(options.required("regex")?)?,
-            replacement: options.text("replacement")?.unwrap_or_default().trim().to_owned(),
+            replacement: options
+                .text("replacement")?
+                .unwrap_or_default()
+                .trim()
+                .to_owned(),
         },
         "stripprefix" => {
             // An empty path is sent as a slash either way.
             options.flag("forceslash")?;
-            Rewrite::StripPrefix(options.list("prefixes")?.into_iter().map(String::from).collect())
+            Rewrite::StripPrefix(
+                options
+                    .list("prefixes")?
+                    .into_iter()
+                    .map(String::from)
+                    .collect(),
+            )
         }
         "stripprefixregex" => Rewrite::StripRegex(
-            options.list("regex")?.into_iter().map(pattern).collect::<Result<_, _>>()?,
+            options
+                .list("regex")?
+                .into_iter()
+                .map(pattern)
+                .collect::<Result<_, _>>()?,
         ),
         _ => return Err(Problem::UnknownOption(options.name(""))),
     })
@@ -122,16 +149,26 @@ fn redirect(
 ) -> Result<Redirect, Problem> {
     let target = if kind == "redirectregex" {
         let pattern = reader.pattern(&options.name("regex"), options.required("regex")?)?;
-        RedirectTarget::Regex { pattern, replacement: options.required("replacement")?.to_owned() }
+        RedirectTarget::Regex {
+            pattern,
+            replacement: options.required("replacement")?.to_owned(),
+        }
     } else {
         let is_https = match options.required("scheme")? {
             "https" => true,
             "http" => false,
             _ => return Err(options.expected("scheme", "http or https")),
         };
-        RedirectTarget::Scheme { is_https, port: options.port("port")? }
+        RedirectTarget::Scheme {
+            is_https,
+            port: options.port("port")?,
+        }
     };
     let is_permanent = options.flag("permanent")?;
-    let status = if is_permanent { RedirectStatus::Permanent } else { RedirectStatus::Temporary };
+    let status = if is_permanent {
+        RedirectStatus::Permanent
+    } else {
+        RedirectStatus::Temporary
+    };
     Ok(Redirect { target, status })
 }

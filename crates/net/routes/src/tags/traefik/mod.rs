@@ -58,7 +58,11 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     let is_only_other = http.is_empty() && !(tcp.is_empty() && udp.is_empty());
     let is_version1 = http.routers.is_empty() && (all.has("frontend") || all.has("frontends"));
     if is_version1 {
-        declared.routes.extend(version1::closed_route(reader, &instance.default_name, &mut all));
+        declared.routes.extend(version1::closed_route(
+            reader,
+            &instance.default_name,
+            &mut all,
+        ));
     } else if !is_only_other && http.routers.is_empty() {
         let name = &instance.default_name;
         let router = Options::of_tags(reader, &[]).take_below(&format!("http.routers.{name}"));
@@ -75,10 +79,15 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
             // A misspelled section loses its router. A rule for Traefik 1 next to a newer router
             // is harmless.
             let is_leftover = name.eq_ignore_ascii_case("frontend");
-            let effect = if is_leftover { Effect::Served } else { Effect::Dropped };
+            let effect = if is_leftover {
+                Effect::Served
+            } else {
+                Effect::Dropped
+            };
             reader.warn(&name, problem, effect);
         }
-        all.problems().for_each(|problem| reader.warn("", problem, Effect::Served));
+        all.problems()
+            .for_each(|problem| reader.warn("", problem, Effect::Served));
     }
     if !is_only_other {
         http.declare(reader, &instance, declared);
@@ -105,14 +114,25 @@ impl Instance {
         let is_mesh = all.flag("consulcatalog.connect")?;
         let is_canary = all.flag("consulcatalog.canary")?;
         let name = normalized(reader.service);
-        let default_name = if is_canary { format!("{name}-canary") } else { name };
-        Ok(Some(Instance { default_name, is_mesh }))
+        let default_name = if is_canary {
+            format!("{name}-canary")
+        } else {
+            name
+        };
+        Ok(Some(Instance {
+            default_name,
+            is_mesh,
+        }))
     }
 
     /// The instances that define a Traefik service of this name.
     fn backend(&self, service: &str, name: &str) -> BackendKey {
         let subset = Subset::Declared(name.to_owned());
-        BackendKey { subset, is_mesh: self.is_mesh, ..BackendKey::of(service) }
+        BackendKey {
+            subset,
+            is_mesh: self.is_mesh,
+            ..BackendKey::of(service)
+        }
     }
 }
 
@@ -129,7 +149,13 @@ impl<'a> Section<'a> {
                 }
             }
         }
-        Section { protocol, routers, middlewares, services, strays }
+        Section {
+            protocol,
+            routers,
+            middlewares,
+            services,
+            strays,
+        }
     }
 
     fn is_empty(&self) -> bool {
@@ -140,23 +166,35 @@ impl<'a> Section<'a> {
     }
 
     fn declare(self, reader: &Reader<'_>, instance: &Instance, declared: &mut Declarations) {
-        let Section { protocol, routers, middlewares, services, strays } = self;
+        let Section {
+            protocol,
+            routers,
+            middlewares,
+            services,
+            strays,
+        } = self;
         for (name, options) in middlewares {
             let middleware = middlewares::read(reader, protocol, &name, options);
-            declared.middlewares.insert(protocol.qualified(&name), middleware);
+            declared
+                .middlewares
+                .insert(protocol.qualified(&name), middleware);
         }
         let mut own_services = Vec::new();
         if services.is_empty() {
             let name = protocol.qualified(&instance.default_name);
             let backend = instance.backend(reader.service, &name);
-            declared.services.insert(name.clone(), Action::Forward(Forward::to(backend)));
+            declared
+                .services
+                .insert(name.clone(), Action::Forward(Forward::to(backend)));
             own_services.push(name);
         }
         for (name, options) in services {
             let qualified = protocol.qualified(&name);
             let backend = instance.backend(reader.service, &qualified);
             let action = services::read(reader, protocol, &name, options, backend);
-            declared.services.insert(qualified.clone(), action.unwrap_or_else(Action::Closed));
+            declared
+                .services
+                .insert(qualified.clone(), action.unwrap_or_else(Action::Closed));
             own_services.push(qualified);
         }
         let names = Vec::from_iter(routers.keys().cloned());

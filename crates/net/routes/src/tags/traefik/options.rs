@@ -32,24 +32,39 @@ impl<'a> Options<'a> {
         let parent = reader.settings.traefik_prefix.clone();
         let mut by_key = SortedMap::new();
         for tag in tags {
-            let Some(rest) = without_prefix(tag, reader.settings) else { continue };
+            let Some(rest) = without_prefix(tag, reader.settings) else {
+                continue;
+            };
             let (key, value) = rest.split_once('=').unwrap_or((rest, ""));
             if !rest.contains('=') {
                 // A secret value may follow another separator, so the warning stops there.
                 let option = key.split([':', ' ']).next().unwrap_or_default();
                 let reason = "it has no value, so add an equals sign and the value";
-                reader.warn("", invalid(&format!("{parent}.{option}"), reason), Effect::Served);
+                reader.warn(
+                    "",
+                    invalid(&format!("{parent}.{option}"), reason),
+                    Effect::Served,
+                );
             }
-            let entry =
-                Entry { key, value: Some(value).filter(|_| tag.len() <= ROUTING_TAG_BYTES_MAX) };
+            let entry = Entry {
+                key,
+                value: Some(value).filter(|_| tag.len() <= ROUTING_TAG_BYTES_MAX),
+            };
             let new_value = entry.value;
             let earlier = by_key.insert(key.to_ascii_lowercase(), entry);
             if earlier.is_some_and(|earlier| earlier.value != new_value) {
                 let reason = "it is set more than once, and only the last value counts";
-                reader.warn("", invalid(&format!("{parent}.{key}"), reason), Effect::Served);
+                reader.warn(
+                    "",
+                    invalid(&format!("{parent}.{key}"), reason),
+                    Effect::Served,
+                );
             }
         }
-        Options { parent, entries: by_key.into_values().collect() }
+        Options {
+            parent,
+            entries: by_key.into_values().collect(),
+        }
     }
 
     /// The whole key of an option; the parent's key for an empty one.
@@ -63,7 +78,9 @@ impl<'a> Options<'a> {
 
     /// True if it has this key, or any below it.
     pub fn has(&self, key: &str) -> bool {
-        self.entries.iter().any(|entry| below(entry.key, key).is_some())
+        self.entries
+            .iter()
+            .any(|entry| below(entry.key, key).is_some())
     }
 
     /// Removes this key and all below it.
@@ -71,10 +88,16 @@ impl<'a> Options<'a> {
         let mut entries = Vec::new();
         self.entries.retain(|entry| {
             let rest = below(entry.key, key);
-            entries.extend(rest.map(|key| Entry { key, value: entry.value }));
+            entries.extend(rest.map(|key| Entry {
+                key,
+                value: entry.value,
+            }));
             rest.is_none()
         });
-        Options { parent: self.name(key), entries }
+        Options {
+            parent: self.name(key),
+            entries,
+        }
     }
 
     /// Groups the entries by the first word of their keys. Of several spellings of that word, the
@@ -86,7 +109,13 @@ impl<'a> Options<'a> {
         for Entry { key, value } in std::mem::take(&mut self.entries) {
             let (name, key) = key.split_once('.').unwrap_or((key, ""));
             let (_, group) = groups.entry(name.to_ascii_lowercase()).or_insert_with(|| {
-                (name.to_owned(), Options { parent: self.name(name), entries: Vec::new() })
+                (
+                    name.to_owned(),
+                    Options {
+                        parent: self.name(name),
+                        entries: Vec::new(),
+                    },
+                )
             });
             group.entries.push(Entry { key, value });
         }
@@ -98,7 +127,10 @@ impl<'a> Options<'a> {
         let mut found = Vec::new();
         for entry in std::mem::take(&mut self.entries) {
             let mut words = entry.key.rsplit('.');
-            if words.next().is_some_and(|word| word.trim().eq_ignore_ascii_case(last)) {
+            if words
+                .next()
+                .is_some_and(|word| word.trim().eq_ignore_ascii_case(last))
+            {
                 let name = words.next().unwrap_or_default().to_owned();
                 found.push((name, Problem::UnknownOption(self.name(entry.key))));
             } else {
@@ -116,7 +148,10 @@ impl<'a> Options<'a> {
 
     /// An empty value counts as none.
     pub fn text(&mut self, key: &str) -> Result<Option<&'a str>, Problem> {
-        let position = self.entries.iter().position(|entry| entry.key.eq_ignore_ascii_case(key));
+        let position = self
+            .entries
+            .iter()
+            .position(|entry| entry.key.eq_ignore_ascii_case(key));
         let Some(entry) = position.map(|position| self.entries.remove(position)) else {
             return Ok(None);
         };
@@ -124,7 +159,8 @@ impl<'a> Options<'a> {
     }
 
     pub fn required(&mut self, key: &str) -> Result<&'a str, Problem> {
-        self.text(key)?.ok_or_else(|| self.invalid(key, "it is missing, so add this tag"))
+        self.text(key)?
+            .ok_or_else(|| self.invalid(key, "it is missing, so add this tag"))
     }
 
     /// `expected` describes the values that `parse` accepts.
@@ -134,8 +170,12 @@ impl<'a> Options<'a> {
         expected: &str,
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>, Problem> {
-        let Some(text) = self.text(key)? else { return Ok(None) };
-        parse(text).map(Some).ok_or_else(|| self.expected(key, expected))
+        let Some(text) = self.text(key)? else {
+            return Ok(None);
+        };
+        parse(text)
+            .map(Some)
+            .ok_or_else(|| self.expected(key, expected))
     }
 
     pub fn expected(&self, key: &str, what: &str) -> Problem {
@@ -146,15 +186,19 @@ impl<'a> Options<'a> {
     pub fn invalid(&self, key: &str, reason: &str) -> Problem {
         let option = self.name(key);
         match self.entries.iter().find(|entry| resembles(entry.key, key)) {
-            Some(typo) if !self.has(key) => {
-                invalid(&option, format!("{reason}; is {:?} a typo?", self.name(typo.key)))
-            }
+            Some(typo) if !self.has(key) => invalid(
+                &option,
+                format!("{reason}; is {:?} a typo?", self.name(typo.key)),
+            ),
             _ => invalid(&option, reason),
         }
     }
 
     pub fn optional_flag(&mut self, key: &str) -> Result<Option<bool>, Problem> {
-        let is_present = self.entries.iter().any(|entry| entry.key.eq_ignore_ascii_case(key));
+        let is_present = self
+            .entries
+            .iter()
+            .any(|entry| entry.key.eq_ignore_ascii_case(key));
         match self.text(key)?.map(str::to_ascii_lowercase).as_deref() {
             Some("true" | "t" | "1") => Ok(Some(true)),
             Some("false" | "f" | "0") => Ok(Some(false)),
@@ -186,7 +230,10 @@ impl<'a> Options<'a> {
     /// The items between commas.
     pub fn list(&mut self, key: &str) -> Result<Vec<&'a str>, Problem> {
         let items = self.text(key)?.into_iter().flat_map(|text| text.split(','));
-        Ok(items.map(str::trim).filter(|item| !item.is_empty()).collect())
+        Ok(items
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
+            .collect())
     }
 
     /// In lower case.
@@ -203,7 +250,11 @@ impl<'a> Options<'a> {
     pub fn skip(&mut self, reader: &Reader<'_>, subject: &str, keys: &[&str]) {
         for key in keys {
             if !self.take_below(key).is_empty() {
-                reader.warn(subject, Problem::Unsupported(self.name(key)), Effect::Served);
+                reader.warn(
+                    subject,
+                    Problem::Unsupported(self.name(key)),
+                    Effect::Served,
+                );
             }
         }
     }
@@ -216,7 +267,9 @@ impl<'a> Options<'a> {
 
     /// One for each option that nothing has read.
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
-        self.entries.iter().map(|entry| Problem::UnknownOption(self.name(entry.key)))
+        self.entries
+            .iter()
+            .map(|entry| Problem::UnknownOption(self.name(entry.key)))
     }
 
     /// Fails if an option remains, since an unknown one may protect something.
@@ -227,13 +280,18 @@ impl<'a> Options<'a> {
 
 pub fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option<&'a str> {
     let (prefix, rest) = tag.split_at_checked(settings.traefik_prefix.len())?;
-    rest.strip_prefix('.').filter(|_| prefix.eq_ignore_ascii_case(&settings.traefik_prefix))
+    rest.strip_prefix('.')
+        .filter(|_| prefix.eq_ignore_ascii_case(&settings.traefik_prefix))
 }
 
 /// The rest of a key that is `parent` or below it.
 fn below<'a>(key: &'a str, parent: &str) -> Option<&'a str> {
     let (start, rest) = key.split_at_checked(parent.len())?;
-    let rest = if rest.is_empty() { rest } else { rest.strip_prefix('.')? };
+    let rest = if rest.is_empty() {
+        rest
+    } else {
+        rest.strip_prefix('.')?
+    };
     start.eq_ignore_ascii_case(parent).then_some(rest)
 }
 

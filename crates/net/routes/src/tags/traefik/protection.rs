@@ -22,7 +22,11 @@ pub(super) fn allow_list(
     refuse_forwarded_address(options.take_below("ipstrategy"))?;
     options.skip(reader, name, &["rejectstatuscode"]);
     let ranges = options.list("sourcerange")?;
-    match ranges.into_iter().map(|range| parse_network(range).ok()).collect::<Option<Vec<_>>>() {
+    match ranges
+        .into_iter()
+        .map(|range| parse_network(range).ok())
+        .collect::<Option<Vec<_>>>()
+    {
         Some(networks) if !networks.is_empty() => Ok(Step::Allow(networks)),
         _ => Err(options.expected("sourcerange", "addresses or networks, such as 10.0.0.0/8")),
     }
@@ -33,12 +37,18 @@ pub(super) fn basic_auth(
     name: &str,
     options: &mut Options<'_>,
 ) -> Result<Step, Problem> {
-    let users: Option<Vec<_>> = options.list("users")?.into_iter().map(User::parse).collect();
+    let users: Option<Vec<_>> = options
+        .list("users")?
+        .into_iter()
+        .map(User::parse)
+        .collect();
     let no_users = options.expected("users", "lines from htpasswd, with commas between them");
     let is_realm = |text: &str| !text.contains(|letter: char| letter.is_control() || letter == '"');
     let realm = |text: &str| is_realm(text).then(|| text.to_owned());
     let auth = BasicAuth {
-        realm: options.parsed("realm", "a name without quotes", realm)?.unwrap_or("traefik".into()),
+        realm: options
+            .parsed("realm", "a name without quotes", realm)?
+            .unwrap_or("traefik".into()),
         users: last_of_each_name(users.ok_or_else(|| no_users.clone())?),
         users_file: options.text("usersfile")?.map(String::from),
         removes_header: options.flag("removeheader")?,
@@ -47,10 +57,18 @@ pub(super) fn basic_auth(
     if auth.users.is_empty() && auth.users_file.is_none() {
         return Err(no_users);
     }
-    let is_known = |user: &User| HASHES.iter().any(|start| user.hash.expose().starts_with(start));
+    let is_known = |user: &User| {
+        HASHES
+            .iter()
+            .any(|start| user.hash.expose().starts_with(start))
+    };
     if !auth.users.iter().all(is_known) {
         let reason = "a user cannot sign in; use a hash from htpasswd, with single dollar signs";
-        reader.warn(name, invalid(&options.name("users"), reason), Effect::Served);
+        reader.warn(
+            name,
+            invalid(&options.name("users"), reason),
+            Effect::Served,
+        );
     }
     Ok(Step::BasicAuth(auth))
 }
@@ -96,7 +114,9 @@ pub(super) fn rate_limit(
     options: &mut Options<'_>,
 ) -> Result<Option<Step>, Problem> {
     options.skip(reader, name, &["redis"]);
-    let period = options.duration("period")?.filter(|period| !period.is_zero());
+    let period = options
+        .duration("period")?
+        .filter(|period| !period.is_zero());
     let limit = RateLimit {
         requests: options.number("average")?.unwrap_or(0),
         period: period.unwrap_or(Duration::from_secs(1)),
@@ -112,7 +132,10 @@ pub(super) fn request_limit(options: &mut Options<'_>) -> Result<Step, Problem> 
 }
 
 pub(super) fn connection_limit(options: &mut Options<'_>) -> Result<Step, Problem> {
-    Ok(Step::InFlightLimit(InFlightLimit { requests_max: amount(options)?, per: LimitKey::Client }))
+    Ok(Step::InFlightLimit(InFlightLimit {
+        requests_max: amount(options)?,
+        per: LimitKey::Client,
+    }))
 }
 
 /// Bodies are streamed, so of `buffering` only the limit remains.
@@ -121,17 +144,25 @@ pub(super) fn body_limit(
     name: &str,
     options: &mut Options<'_>,
 ) -> Result<Option<Step>, Problem> {
-    let others =
-        ["maxresponsebodybytes", "memrequestbodybytes", "memresponsebodybytes", "retryexpression"];
+    let others = [
+        "maxresponsebodybytes",
+        "memrequestbodybytes",
+        "memresponsebodybytes",
+        "retryexpression",
+    ];
     options.skip(reader, name, &others);
-    let bytes_max = options.number("maxrequestbodybytes")?.filter(|bytes| *bytes > 0);
+    let bytes_max = options
+        .number("maxrequestbodybytes")?
+        .filter(|bytes| *bytes > 0);
     Ok(bytes_max.map(|bytes_max| Step::BodyLimit { bytes_max }))
 }
 
 /// Traefik accepts only the last password of a user who is listed twice.
 fn last_of_each_name(users: Vec<User>) -> Vec<User> {
-    let by_name: SortedMap<String, User> =
-        users.into_iter().map(|user| (user.name.clone(), user)).collect();
+    let by_name: SortedMap<String, User> = users
+        .into_iter()
+        .map(|user| (user.name.clone(), user))
+        .collect();
     by_name.into_values().collect()
 }
 
@@ -144,7 +175,9 @@ fn limit_key(options: &mut Options<'_>, usual: LimitKey) -> Result<LimitKey, Pro
     let mut source = options.take_below("sourcecriterion");
     let by_client = source.has("ipstrategy").then_some(LimitKey::Client);
     refuse_forwarded_address(source.take_below("ipstrategy"))?;
-    let by_header = source.header_name("requestheadername")?.map(LimitKey::Header);
+    let by_header = source
+        .header_name("requestheadername")?
+        .map(LimitKey::Header);
     let by_host = source.flag("requesthost")?.then_some(LimitKey::Host);
     source.finish()?;
     Ok(by_client.or(by_header).or(by_host).unwrap_or(usual))
@@ -153,7 +186,10 @@ fn limit_key(options: &mut Options<'_>, usual: LimitKey) -> Result<LimitKey, Pro
 /// Any client can write `X-Forwarded-For`, so a tag cannot make the balancer believe it.
 fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
     strategy.flag("")?;
-    if strategy.number::<i64>("depth")?.is_some_and(|depth| depth > 0) {
+    if strategy
+        .number::<i64>("depth")?
+        .is_some_and(|depth| depth > 0)
+    {
         let reason = "remove it, and name the proxies in the balancer's trusted_proxies";
         return Err(invalid(&strategy.name("depth"), reason));
     }

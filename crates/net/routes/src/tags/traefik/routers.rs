@@ -29,7 +29,9 @@ pub(super) fn read(
     own_services: &[String],
 ) -> Option<Router> {
     let router = matching(reader, protocol, name, &mut options);
-    let mut router = router.map_err(|problem| reader.warn(name, problem, Effect::Dropped)).ok()?;
+    let mut router = router
+        .map_err(|problem| reader.warn(name, problem, Effect::Dropped))
+        .ok()?;
     options.skip(reader, name, &["observability"]);
     if let Err(problem) = complete(&mut router.route, protocol, options, own_services) {
         router.route.target = Target::Action(Action::Closed(problem));
@@ -45,7 +47,11 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
     untested.order_by_key(|router| router.route.priority);
     let mut routes = Vec::from_iter(routers.into_iter().map(|router| router.route));
     let mut closing = SortedMap::<Transport, DeclaredRoute>::new();
-    for Router { mut route, untested } in untested {
+    for Router {
+        mut route,
+        untested,
+    } in untested
+    {
         match closing.get_mut(&route.transport) {
             Some(first) if first.listeners != route.listeners => first.listeners.clear(),
             None if !routes.is_empty() => {
@@ -107,16 +113,28 @@ fn matching(
     let mut or_close = |problem| parts.push(Part::Closed(problem));
     let syntax = syntax.map_err(&mut or_close).ok().flatten().flatten();
     let option = options.name("rule");
-    let mut translator =
-        Translator { reader, option, protocol, syntax, oddities: Vec::new(), untested: None };
+    let mut translator = Translator {
+        reader,
+        option,
+        protocol,
+        syntax,
+        oddities: Vec::new(),
+        untested: None,
+    };
     let condition = translator.translate(&rule)?;
-    let untested = translator.untested.clone().filter(|_| condition == Condition::ALWAYS);
+    let untested = translator
+        .untested
+        .clone()
+        .filter(|_| condition == Condition::ALWAYS);
     match translator.untested {
         Some(problem) if untested.is_some() && !options.has("middlewares") => return Err(problem),
         Some(problem) => or_close(problem),
         None => {}
     }
-    translator.oddities.into_iter().for_each(|problem| reader.warn(name, problem, Effect::Served));
+    translator
+        .oddities
+        .into_iter()
+        .for_each(|problem| reader.warn(name, problem, Effect::Served));
     let priority = match options.number("priority").map_err(&mut or_close) {
         Ok(Some(priority)) if priority != 0 => priority,
         _ if protocol == Protocol::Tcp && condition == Condition::ALWAYS && untested.is_none() => {
@@ -124,7 +142,11 @@ fn matching(
         }
         _ => i64::try_from(rule.len()).unwrap_or(i64::MAX),
     };
-    let listeners = options.list("entrypoints")?.into_iter().map(shortened).collect();
+    let listeners = options
+        .list("entrypoints")?
+        .into_iter()
+        .map(shortened)
+        .collect();
     let has_tls = options.has("tls");
     let has_tls = options.optional_flag("tls").map_err(&mut or_close) != Ok(Some(false)) && has_tls;
     let transport = match protocol {
@@ -141,12 +163,18 @@ fn matching(
         return Err(invalid(&options.name("rule"), reason));
     }
     let route = DeclaredRoute {
-        origin: Origin::Traefik { service: reader.service.to_owned(), router: shortened(name) },
+        origin: Origin::Traefik {
+            service: reader.service.to_owned(),
+            router: shortened(name),
+        },
         priority: Priority::traefik(priority),
         listeners,
         transport,
         condition,
-        tls: TlsNeeds { wants_acme: transport.terminates_tls(), ..TlsNeeds::default() },
+        tls: TlsNeeds {
+            wants_acme: transport.terminates_tls(),
+            ..TlsNeeds::default()
+        },
         parts,
         target: Target::Service(String::new()),
     };
@@ -161,7 +189,10 @@ fn complete(
 ) -> Result<(), Problem> {
     // The balancer has one CA, which stands in for all resolvers.
     options.text("tls.certresolver")?;
-    if options.text("tls.options")?.is_some_and(|name| name_and_provider(name).0 != "default") {
+    if options
+        .text("tls.options")?
+        .is_some_and(|name| name_and_provider(name).0 != "default")
+    {
         return Err(Problem::Unsupported(options.name("tls.options")));
     }
     for (key, mut domain) in options.take_below("tls").into_named() {
@@ -172,11 +203,21 @@ fn complete(
         domain.finish()?;
     }
     let names = options.list("middlewares")?;
-    route.parts.extend(names.into_iter().map(|name| middlewares::reference(protocol, name)));
-    route.target = match (options.text("service")?.map(name_and_provider), own_services) {
+    route.parts.extend(
+        names
+            .into_iter()
+            .map(|name| middlewares::reference(protocol, name)),
+    );
+    route.target = match (
+        options.text("service")?.map(name_and_provider),
+        own_services,
+    ) {
         (Some((name, None)), _) => Target::Service(protocol.qualified(&shortened(name))),
         (Some(("noop", Some("internal"))), _) if protocol == Protocol::Http => {
-            Target::Action(Action::Respond { status: 418, body: String::new() })
+            Target::Action(Action::Respond {
+                status: 418,
+                body: String::new(),
+            })
         }
         (Some(_), _) => return Err(options.expected("service", "a service that tags define")),
         (None, [only]) => Target::Service(only.clone()),

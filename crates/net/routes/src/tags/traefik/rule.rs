@@ -35,9 +35,16 @@ struct Parser<'a> {
 
 impl Rule {
     pub fn parse(text: &str) -> Result<Rule, SyntaxError> {
-        let mut parser = Parser { whole: text, rest: text };
+        let mut parser = Parser {
+            whole: text,
+            rest: text,
+        };
         let rule = parser.any(0)?;
-        if parser.rest.trim().is_empty() { Ok(rule) } else { Err(parser.expected("&& or ||")) }
+        if parser.rest.trim().is_empty() {
+            Ok(rule)
+        } else {
+            Err(parser.expected("&& or ||"))
+        }
     }
 }
 
@@ -69,7 +76,11 @@ impl Parser<'_> {
             return self.call().map(Rule::Call);
         }
         let inner = self.any(depth + 1)?;
-        if self.eat(")") { Ok(inner) } else { Err(self.expected("a closing parenthesis")) }
+        if self.eat(")") {
+            Ok(inner)
+        } else {
+            Err(self.expected("a closing parenthesis"))
+        }
     }
 
     fn call(&mut self) -> Result<Call, SyntaxError> {
@@ -83,7 +94,10 @@ impl Parser<'_> {
         loop {
             let has_comma = self.eat(",");
             if self.eat(")") {
-                return Ok(Call { matcher: shortened(matcher), values });
+                return Ok(Call {
+                    matcher: shortened(matcher),
+                    values,
+                });
             }
             if !has_comma {
                 return Err(self.expected("a comma or a closing parenthesis"));

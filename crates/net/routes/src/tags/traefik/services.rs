@@ -21,7 +21,13 @@ pub(super) fn read(
     mut options: Options<'_>,
     mut backend: BackendKey,
 ) -> Result<Action, Problem> {
-    options.refuse(&["failover", "highestrandomweight", "middlewares", "mirroring", "weighted"])?;
+    options.refuse(&[
+        "failover",
+        "highestrandomweight",
+        "middlewares",
+        "mirroring",
+        "weighted",
+    ])?;
     let mut balancer = options.take_below("loadbalancer");
     options.finish()?;
     // A tag must not lead to an address outside the catalog, and a transport has TLS options.
@@ -40,7 +46,10 @@ pub(super) fn read(
         }
     };
     balancer.finish()?;
-    Ok(Action::Forward(Forward { sticky, ..Forward::to(backend) }))
+    Ok(Action::Forward(Forward {
+        sticky,
+        ..Forward::to(backend)
+    }))
 }
 
 fn read_http(balancer: &mut Options<'_>, backend: &mut BackendKey) -> Result<(), Problem> {
@@ -82,7 +91,10 @@ fn sticky_cookie(service: &str, mut sticky: Options<'_>) -> Result<Option<Sticky
     let text =
         |is_valid: fn(&str) -> bool| move |text: &str| is_valid(text).then(|| text.to_owned());
     let is_path = |path: &str| {
-        path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b';')
+        path.starts_with('/')
+            && path
+                .bytes()
+                .all(|byte| byte.is_ascii_graphic() && byte != b';')
     };
     let same_site = |text: &str| match text.to_ascii_lowercase().as_str() {
         "none" => Some(SameSite::None),
@@ -90,14 +102,23 @@ fn sticky_cookie(service: &str, mut sticky: Options<'_>) -> Result<Option<Sticky
         "strict" => Some(SameSite::Strict),
         _ => None,
     };
-    let usual_name =
-        || format!("_{}", normalized(service).replace(|letter: char| !letter.is_ascii(), ""));
+    let usual_name = || {
+        format!(
+            "_{}",
+            normalized(service).replace(|letter: char| !letter.is_ascii(), "")
+        )
+    };
     let read = StickyCookie {
-        name: cookie.parsed("name", "one word", text(is_token))?.unwrap_or_else(usual_name),
+        name: cookie
+            .parsed("name", "one word", text(is_token))?
+            .unwrap_or_else(usual_name),
         is_secure: cookie.flag("secure")?,
         is_http_only: cookie.flag("httponly")?,
         same_site: cookie.parsed("samesite", "none, lax or strict", same_site)?,
-        max_age: cookie.number("maxage")?.filter(|seconds| *seconds > 0).map(Duration::from_secs),
+        max_age: cookie
+            .number("maxage")?
+            .filter(|seconds| *seconds > 0)
+            .map(Duration::from_secs),
         path: cookie.parsed("path", "a path", text(is_path))?,
         domain: cookie.parsed("domain", "a host name", text(is_host_name))?,
     };

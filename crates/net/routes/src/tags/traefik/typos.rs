@@ -26,8 +26,10 @@ pub(super) fn check_prefixes(reader: &Reader<'_>, tags: &[String]) {
     }
     for prefix in prefixes.difference(&enabled) {
         if !prefix.eq_ignore_ascii_case(expected) && resembles(prefix, expected) {
-            let problem =
-                Problem::MisspelledPrefix { found: shortened(prefix), expected: expected.clone() };
+            let problem = Problem::MisspelledPrefix {
+                found: shortened(prefix),
+                expected: expected.clone(),
+            };
             reader.warn("", problem, Effect::Served);
         }
     }

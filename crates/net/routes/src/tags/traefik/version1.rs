@@ -45,5 +45,10 @@ fn matcher(text: &str) -> Option<Condition> {
         "PathPrefix" | "PathPrefixStrip" => Some(Condition::path_prefix(value)),
         _ => None,
     };
-    values.split(',').map(str::trim).map(each).collect::<Option<Vec<_>>>().map(Condition::any)
+    values
+        .split(',')
+        .map(str::trim)
+        .map(each)
+        .collect::<Option<Vec<_>>>()
+        .map(Condition::any)
 }

@@ -23,17 +23,28 @@ fn set(table: &mut Table, service: &str, is_healthy: bool, options: &[&str]) {
         "traefik.http.middlewares.https.redirectscheme.scheme=https",
         "traefik.http.services.s.loadbalancer.server.port=80",
     ];
-    let routers = Vec::from_iter(options.iter().map(|tag| format!("traefik.http.routers.{tag}")));
+    let routers = Vec::from_iter(
+        options
+            .iter()
+            .map(|tag| format!("traefik.http.routers.{tag}")),
+    );
     let tags = Vec::from_iter(routers.iter().map(String::as_str).chain(common));
     register_with_health(table, service, &[(&tags, is_healthy)]);
 }
 
 fn https(path: &str) -> Request<'_> {
-    Request { listener: "https", is_tls: true, ..request("a", path) }
+    Request {
+        listener: "https",
+        is_tls: true,
+        ..request("a", path)
+    }
 }
 
 fn has_login(route: &Route) -> bool {
-    route.steps.iter().any(|step| matches!(step, Step::BasicAuth(_)))
+    route
+        .steps
+        .iter()
+        .any(|step| matches!(step, Step::BasicAuth(_)))
 }
 
 fn https_needs_login(table: &Table, path: &str) -> bool {
@@ -46,13 +57,24 @@ fn routers() -> impl Strategy<Value = Vec<String>> {
         select(&["rule=Host(`a`)", "rule=Host(`a`) && PathPrefix(`/admin`)"]),
         select(&["priority=1", "priority=2", "priority=3", "priority=4"]),
         select(&["", "", "tls=true", "tls=true", "entrypoints=websecure"]),
-        select(&["", "", "middlewares=login", "middlewares=lan", "middlewares=lan,login"]),
+        select(&[
+            "",
+            "",
+            "middlewares=login",
+            "middlewares=lan",
+            "middlewares=lan,login",
+        ]),
     );
     (select(&["r", "s"]), vec(router, 1..4)).prop_map(|(name, routers)| {
-        let options = routers.into_iter().enumerate().flat_map(|(number, options)| {
-            let options = <[&str; 4]>::from(options).into_iter().filter(|text| !text.is_empty());
-            options.map(move |option| format!("{name}{number}.{option}"))
-        });
+        let options = routers
+            .into_iter()
+            .enumerate()
+            .flat_map(|(number, options)| {
+                let options = <[&str; 4]>::from(options)
+                    .into_iter()
+                    .filter(|text| !text.is_empty());
+                options.map(move |option| format!("{name}{number}.{option}"))
+            });
         options.collect()
     })
 }
@@ -105,7 +127,11 @@ proptest! {
 #[test]
 fn a_router_that_two_colours_share_keeps_the_login_of_https() {
     let both = [ROOT, "root.tls=true", "root.middlewares=login", WIDER];
-    let renamed = ["other.rule=Host(`a`)", "other.tls=true", "other.middlewares=login"];
+    let renamed = [
+        "other.rule=Host(`a`)",
+        "other.tls=true",
+        "other.middlewares=login",
+    ];
     for shared in [&both[..3], &renamed, &[WIDER]] {
         for [one, other] in [["blue", "green"], ["green", "blue"]] {
             let mut table = table(json!({}));
@@ -119,50 +145,121 @@ fn a_router_that_two_colours_share_keeps_the_login_of_https() {
 #[test]
 fn the_way_to_a_tls_router_skips_no_login() {
     let secure = [ROOT, "root.tls=true"];
-    let (plain, admin) = ([WIDER, "plain.priority=1000"], [ADMIN, "admin.middlewares=login"]);
+    let (plain, admin) = (
+        [WIDER, "plain.priority=1000"],
+        [ADMIN, "admin.middlewares=login"],
+    );
     let mut table = table(json!({}));
     set(&mut table, "blue", true, &[secure, plain, admin].concat());
-    assert_eq!(["/", "/admin"].map(|path| https_needs_login(&table, path)), [false, true]);
-    set(&mut table, "blue", true, &[&secure[..], &admin, &["root.entrypoints=websecure"]].concat());
+    assert_eq!(
+        ["/", "/admin"].map(|path| https_needs_login(&table, path)),
+        [false, true]
+    );
+    set(
+        &mut table,
+        "blue",
+        true,
+        &[&secure[..], &admin, &["root.entrypoints=websecure"]].concat(),
+    );
     set(&mut table, "green", false, &[secure, plain].concat());
-    assert_eq!(["/", "/admin"].map(|path| https_needs_login(&table, path)), [false, true]);
+    assert_eq!(
+        ["/", "/admin"].map(|path| https_needs_login(&table, path)),
+        [false, true]
+    );
 }
 
 #[test]
 fn a_login_that_is_meant_for_https_keeps_its_priority() {
-    let secure = [ROOT, "root.tls=true", "root.middlewares=lan", WIDER, "plain.priority=1000"];
-    let admin = [ADMIN, "admin.middlewares=login", "admin.entrypoints=websecure"];
+    let secure = [
+        ROOT,
+        "root.tls=true",
+        "root.middlewares=lan",
+        WIDER,
+        "plain.priority=1000",
+    ];
+    let admin = [
+        ADMIN,
+        "admin.middlewares=login",
+        "admin.entrypoints=websecure",
+    ];
     let mut table = table(json!({}));
     set(&mut table, "blue", true, &[&secure[..], &admin].concat());
-    assert_eq!(["/", "/admin"].map(|path| https_needs_login(&table, path)), [false, true]);
+    assert_eq!(
+        ["/", "/admin"].map(|path| https_needs_login(&table, path)),
+        [false, true]
+    );
     let found = explain(
         &table,
         &LeftOutInstances::default(),
-        &Question { url: "https://a/admin".into(), ..Question::default() },
+        &Question {
+            url: "https://a/admin".into(),
+            ..Question::default()
+        },
     );
-    assert!(found.unwrap().rivals.iter().any(|rival| rival.reason.contains("protected route")));
+    assert!(
+        found
+            .unwrap()
+            .rivals
+            .iter()
+            .any(|rival| rival.reason.contains("protected route"))
+    );
 }
 
 #[test]
 fn an_open_tls_router_of_another_service_removes_no_login() {
-    let secure = [ROOT, "root.tls=true", "root.middlewares=lan,login", WIDER, "plain.priority=999"];
-    for listed in [&["plain.middlewares=lan"][..], &[ADMIN, "admin.middlewares=lan"]] {
+    let secure = [
+        ROOT,
+        "root.tls=true",
+        "root.middlewares=lan,login",
+        WIDER,
+        "plain.priority=999",
+    ];
+    for listed in [
+        &["plain.middlewares=lan"][..],
+        &[ADMIN, "admin.middlewares=lan"],
+    ] {
         for is_healthy in [false, true] {
             let mut table = table(json!({}));
             set(&mut table, "blue", true, &[&secure, listed].concat());
-            set(&mut table, "green", is_healthy, &[ROOT, "root.tls=true", "root.priority=20"]);
-            assert!(https_needs_login(&table, "/admin"), "{listed:?} {is_healthy}");
+            set(
+                &mut table,
+                "green",
+                is_healthy,
+                &[ROOT, "root.tls=true", "root.priority=20"],
+            );
+            assert!(
+                https_needs_login(&table, "/admin"),
+                "{listed:?} {is_healthy}"
+            );
         }
     }
 }
 
 #[test]
 fn a_router_yields_to_its_own_tls_router_even_if_another_service_serves_that() {
-    let own = ["own.rule=Host(`a`)", "own.tls=true", "own.middlewares=login"];
+    let own = [
+        "own.rule=Host(`a`)",
+        "own.tls=true",
+        "own.middlewares=login",
+    ];
     let mut table = table(json!({}));
     set(&mut table, "blue", true, &[ROOT, "root.tls=true"]);
-    set(&mut table, "green", true, &[&own[..], &[WIDER, "plain.middlewares=lan"]].concat());
-    assert_eq!(table.lookup(&https("/")).unwrap().entry.route.origin.service(), Some("blue"));
+    set(
+        &mut table,
+        "green",
+        true,
+        &[&own[..], &[WIDER, "plain.middlewares=lan"]].concat(),
+    );
+    assert_eq!(
+        table
+            .lookup(&https("/"))
+            .unwrap()
+            .entry
+            .route
+            .origin
+            .service(),
+        Some("blue")
+    );
 }
 
 #[test]
@@ -170,7 +267,12 @@ fn a_shared_router_has_the_protections_of_each_of_its_services() {
     for [open, guarded] in [["blue", "green"], ["green", "blue"]] {
         let mut table = table(json!({}));
         set(&mut table, open, true, &[ROOT]);
-        set(&mut table, guarded, true, &[ROOT, "v2.rule=Host(`a`)", "v2.middlewares=login"]);
+        set(
+            &mut table,
+            guarded,
+            true,
+            &[ROOT, "v2.rule=Host(`a`)", "v2.middlewares=login"],
+        );
         assert!(https_needs_login(&table, "/"), "{guarded}");
     }
 }
@@ -178,7 +280,10 @@ fn a_shared_router_has_the_protections_of_each_of_its_services() {
 #[test]
 fn an_open_path_below_a_login_stays_open_unless_it_only_redirects() {
     let site = [ROOT, "root.tls=true", ADMIN, "admin.middlewares=login"];
-    let hook = ["hook.rule=Host(`a`) && PathPrefix(`/admin/hook`)", "hook.middlewares=https"];
+    let hook = [
+        "hook.rule=Host(`a`) && PathPrefix(`/admin/hook`)",
+        "hook.middlewares=https",
+    ];
     for (hook, expected) in [(&hook[..1], false), (&hook, true)] {
         let mut table = table(json!({}));
         set(&mut table, "blue", true, &[&site, hook].concat());
@@ -191,7 +296,10 @@ fn a_router_with_a_login_or_for_a_whole_host_is_no_exception_to_a_login() {
     let root = [ROOT, "root.tls=true", "root.middlewares=lan"];
     let others = [ADMIN, "admin.middlewares=lan,login", "top.priority=999"];
     for top in [
-        &["top.rule=Host(`a`) && PathPrefix(`/admin/api`)", "top.middlewares=login"][..],
+        &[
+            "top.rule=Host(`a`) && PathPrefix(`/admin/api`)",
+            "top.middlewares=login",
+        ][..],
         &["top.rule=Host(`a`) && !PathPrefix(`/metrics`)"],
         &["top.rule=Host(`a`) || (Host(`b`) && PathPrefix(`/app`))"],
     ] {
@@ -203,9 +311,11 @@ fn a_router_with_a_login_or_for_a_whole_host_is_no_exception_to_a_login() {
 
 #[test]
 fn a_route_between_two_routers_removes_no_protection_that_both_have() {
-    for (outer, root, inner) in
-        [("login", "login", "lan"), ("lan", "lan", "login"), ("login", "unknown", "lan")]
-    {
+    for (outer, root, inner) in [
+        ("login", "login", "lan"),
+        ("lan", "lan", "login"),
+        ("login", "unknown", "lan"),
+    ] {
         let lists = [("plain", outer), ("root", root), ("admin", inner)]
             .map(|(router, list)| format!("{router}.middlewares={list}"));
         let mut options = vec![WIDER, "plain.priority=999", ROOT, "root.tls=true"];
@@ -213,7 +323,13 @@ fn a_route_between_two_routers_removes_no_protection_that_both_have() {
         options.extend(lists.iter().map(String::as_str));
         let mut table = table(json!({}));
         set(&mut table, "blue", true, &options);
-        let origin = table.lookup(&https("/admin")).unwrap().entry.route.origin.to_string();
+        let origin = table
+            .lookup(&https("/admin"))
+            .unwrap()
+            .entry
+            .route
+            .origin
+            .to_string();
         assert!(origin.contains("root"), "{lists:?}: {origin}");
     }
 }
@@ -222,7 +338,10 @@ fn a_route_between_two_routers_removes_no_protection_that_both_have() {
 fn two_failing_colours_close_no_path_that_all_leave_open() {
     let mut table = table(json!({}));
     for (tens, service) in (1..).zip(["blue", "green", "next"]) {
-        let (root, admin) = (format!("root.priority={tens}0"), format!("admin.priority={tens}1"));
+        let (root, admin) = (
+            format!("root.priority={tens}0"),
+            format!("admin.priority={tens}1"),
+        );
         set(
             &mut table,
             service,
@@ -236,17 +355,38 @@ fn two_failing_colours_close_no_path_that_all_leave_open() {
 #[test]
 fn a_second_failing_service_opens_no_path_of_the_first() {
     let mut table = table(json!({}));
-    set(&mut table, "green", false, &[ADMIN, "admin.priority=110", "admin.middlewares=login"]);
-    set(&mut table, "blue", true, &[ADMIN, "admin.priority=20", "admin.middlewares=login"]);
+    set(
+        &mut table,
+        "green",
+        false,
+        &[ADMIN, "admin.priority=110", "admin.middlewares=login"],
+    );
+    set(
+        &mut table,
+        "blue",
+        true,
+        &[ADMIN, "admin.priority=20", "admin.middlewares=login"],
+    );
     set(&mut table, "site", true, &[ROOT, "root.priority=50"]);
     set(&mut table, "next", false, &[ROOT, "root.priority=200"]);
-    assert_eq!(["/", "/admin"].map(|path| destination(&table, "a", path)), ["site", "next"]);
+    assert_eq!(
+        ["/", "/admin"].map(|path| destination(&table, "a", path)),
+        ["site", "next"]
+    );
 }
 
 #[test]
 fn a_new_root_of_a_failing_colour_blocks_no_shared_route() {
     let mut table = table(json!({}));
     set(&mut table, "blue", true, &[ADMIN]);
-    set(&mut table, "green", false, &[ADMIN, "admin.priority=120", ROOT, "root.priority=100"]);
-    assert_eq!(["/", "/admin"].map(|path| destination(&table, "a", path)), ["green", "blue"]);
+    set(
+        &mut table,
+        "green",
+        false,
+        &[ADMIN, "admin.priority=120", ROOT, "root.priority=100"],
+    );
+    assert_eq!(
+        ["/", "/admin"].map(|path| destination(&table, "a", path)),
+        ["green", "blue"]
+    );
 }

@@ -18,8 +18,10 @@ fn expensive(host: &str, number: usize) -> Vec<String> {
 }
 
 fn set(table: &mut Table, service: &str, instances: &[Vec<String>]) {
-    let borrowed: Vec<Vec<&str>> =
-        instances.iter().map(|tags| tags.iter().map(String::as_str).collect()).collect();
+    let borrowed: Vec<Vec<&str>> = instances
+        .iter()
+        .map(|tags| tags.iter().map(String::as_str).collect())
+        .collect();
     let instances: Vec<&[&str]> = borrowed.iter().map(Vec::as_slice).collect();
     register(table, service, &instances);
 }
@@ -53,14 +55,23 @@ fn the_newest_instances_that_do_not_fit_are_left_out_and_a_small_one_still_serve
     assert_eq!(serving, [true, true, false, false, false, true]);
     let left_out = table.left_out_tags("web");
     assert_eq!(left_out.len(), 3);
-    assert!(left_out.values().all(|warnings| warnings[0].problem == Problem::OverBudget));
+    assert!(
+        left_out
+            .values()
+            .all(|warnings| warnings[0].problem == Problem::OverBudget)
+    );
     assert!(is_over_budget(&table, "web"));
 }
 
 #[test]
 fn expensive_services_lose_their_routes_before_small_ones_in_any_order() {
     let mut services: Vec<(String, Vec<String>)> = (0..6)
-        .map(|number| (format!("greedy{number}"), expensive(&format!("h{number}"), 0)))
+        .map(|number| {
+            (
+                format!("greedy{number}"),
+                expensive(&format!("h{number}"), 0),
+            )
+        })
         .collect();
     services.push(("shop".to_owned(), strings(&["urlprefix-shop/"])));
     let mut forward = table(json!({}));
@@ -97,17 +108,27 @@ fn routers_that_repeat_the_middleware(hosts: [&str; 3]) -> Vec<String> {
     let mut tags = strings(&["traefik.enable=true"]);
     for host in hosts {
         tags.push(format!("traefik.http.routers.{host}.rule=Host(`{host}`)"));
-        tags.push(format!("traefik.http.routers.{host}.middlewares={}", "m,".repeat(32)));
+        tags.push(format!(
+            "traefik.http.routers.{host}.middlewares={}",
+            "m,".repeat(32)
+        ));
     }
     tags
 }
 
 #[test]
 fn an_instance_whose_routes_copy_too_much_of_a_middleware_is_left_out_as_a_whole() {
-    let tags = [large_middleware(), routers_that_repeat_the_middleware(["a", "b", "c"])].concat();
+    let tags = [
+        large_middleware(),
+        routers_that_repeat_the_middleware(["a", "b", "c"]),
+    ]
+    .concat();
     let mut table = table(json!({}));
     set(&mut table, "web", &[tags, strings(&["urlprefix-d/"])]);
-    assert_eq!(["a", "d"].map(|host| destination(&table, host, "/")), ["NoRoute", "web"]);
+    assert_eq!(
+        ["a", "d"].map(|host| destination(&table, host, "/")),
+        ["NoRoute", "web"]
+    );
     assert!(is_over_budget(&table, "web"));
 }
 
@@ -115,8 +136,11 @@ fn an_instance_whose_routes_copy_too_much_of_a_middleware_is_left_out_as_a_whole
 fn a_middleware_on_which_all_instances_agree_still_protects_when_their_routes_do_not_fit() {
     let office_only = "traefik.http.middlewares.office.ipallowlist.sourcerange=192.0.2.0/24";
     let everybody = "traefik.http.middlewares.office.ipallowlist.sourcerange=0.0.0.0/0";
-    let mut gate =
-        [large_middleware(), routers_that_repeat_the_middleware(["a", "b", "c"])].concat();
+    let mut gate = [
+        large_middleware(),
+        routers_that_repeat_the_middleware(["a", "b", "c"]),
+    ]
+    .concat();
     gate.push(office_only.to_owned());
     let shop: &[&str] = &[
         "traefik.enable=true",
@@ -127,10 +151,18 @@ fn a_middleware_on_which_all_instances_agree_still_protects_when_their_routes_do
     register(&mut table, "shop", &[shop]);
     set(&mut table, "gate", &[gate]);
     assert!(is_over_budget(&table, "gate"));
-    assert_eq!(["a", "shop"].map(|host| destination(&table, host, "/")), ["NoRoute", "shop"]);
+    assert_eq!(
+        ["a", "shop"].map(|host| destination(&table, host, "/")),
+        ["NoRoute", "shop"]
+    );
     let outsider = request("shop", "/");
     let route = &table.lookup(&outsider).unwrap().entry.route;
-    assert!(route.steps.iter().any(|step| step.refuses_client(outsider.client)));
+    assert!(
+        route
+            .steps
+            .iter()
+            .any(|step| step.refuses_client(outsider.client))
+    );
 
     // A weaker definition conflicts with it, and does not replace it.
     register(&mut table, "other", &[&["traefik.enable=true", everybody]]);
@@ -139,10 +171,18 @@ fn a_middleware_on_which_all_instances_agree_still_protects_when_their_routes_do
 
 #[test]
 fn a_service_pays_for_its_copies_of_a_middleware_from_an_instance_that_does_not_fit() {
-    let gate = [large_middleware(), routers_that_repeat_the_middleware(["a", "b", "c"])].concat();
+    let gate = [
+        large_middleware(),
+        routers_that_repeat_the_middleware(["a", "b", "c"]),
+    ]
+    .concat();
     let mut table = table(json!({}));
     set(&mut table, "gate", &[gate]);
-    set(&mut table, "shop", &[routers_that_repeat_the_middleware(["d", "e", "f"])]);
+    set(
+        &mut table,
+        "shop",
+        &[routers_that_repeat_the_middleware(["d", "e", "f"])],
+    );
     assert!(is_over_budget(&table, "gate") && is_over_budget(&table, "shop"));
     assert_eq!(table.entries().count(), 0);
 }

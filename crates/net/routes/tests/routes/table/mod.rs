@@ -22,7 +22,10 @@ fn settings(extra: Value) -> Arc<Settings> {
         "listen": ":80", "listen_https": ":443", "certificate_dir": "d", "routes_from_tags": true,
         "listeners": [{"name": "db", "listen": ":5432", "protocol": "tcp"}],
     });
-    block.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+    block
+        .as_object_mut()
+        .unwrap()
+        .extend(extra.as_object().unwrap().clone());
     Arc::new(Settings::split(&block).unwrap().front_door.unwrap())
 }
 
@@ -42,12 +45,19 @@ pub fn register_with_health(
     service: &str,
     instances: &[(&[&str], bool)],
 ) -> Changes {
-    let all = Vec::from_iter(instances.iter().map(|(tags, health)| (strings(tags), *health)));
-    let instances = all.iter().zip(1..).map(|((tags, is_healthy), index)| Registration {
-        tags,
-        index,
-        is_healthy: *is_healthy,
-    });
+    let all = Vec::from_iter(
+        instances
+            .iter()
+            .map(|(tags, health)| (strings(tags), *health)),
+    );
+    let instances = all
+        .iter()
+        .zip(1..)
+        .map(|((tags, is_healthy), index)| Registration {
+            tags,
+            index,
+            is_healthy: *is_healthy,
+        });
     table.set_service(service, &Vec::from_iter(instances))
 }
 
@@ -73,7 +83,12 @@ fn destination(table: &Table, host: &str, path: &str) -> String {
     match table.lookup(&request(host, path)) {
         Ok(found) if found.entry.route.is_closed() => "closed".to_owned(),
         Ok(found) => {
-            let services = found.entry.route.action.backends().map(|key| key.service.as_str());
+            let services = found
+                .entry
+                .route
+                .action
+                .backends()
+                .map(|key| key.service.as_str());
             Vec::from_iter(services).join(" ")
         }
         Err(error) => format!("{error:?}"),

@@ -18,13 +18,21 @@ use tribune_routes::table::{LookupError, Table};
 use super::{register_with_health, request, settings, table};
 
 fn condition() -> impl Strategy<Value = Condition> {
-    let hosts = ["a.b", "A.b:80", "c.a.b", "*.b", "*.a.b", "c*.b", "*a.b", "a.*", "*", "a.b."];
+    let hosts = [
+        "a.b", "A.b:80", "c.a.b", "*.b", "*.a.b", "c*.b", "*a.b", "a.*", "*", "a.b.",
+    ];
     let paths = ["/", "/a", "/a/", "/ab", "/a/b", "/%61", "/a%2fb", "/."];
     let mut leaves = Vec::from_iter(hosts.map(Condition::host));
-    for make in [Condition::path_exact, Condition::path_prefix, Condition::path_below] {
+    for make in [
+        Condition::path_exact,
+        Condition::path_prefix,
+        Condition::path_below,
+    ] {
         leaves.extend(paths.map(make));
     }
-    leaves.push(Condition::Path(PathMatch::Regex(Pattern::new("b$").unwrap())));
+    leaves.push(Condition::Path(PathMatch::Regex(
+        Pattern::new("b$").unwrap(),
+    )));
     leaves.push(Condition::HostRegex(Pattern::new("^c").unwrap()));
     select(leaves).prop_recursive(3, 8, 3, |inner| {
         prop_oneof![
@@ -44,17 +52,28 @@ fn with_routes(conditions: &[Condition]) -> Arc<Settings> {
         condition: condition.clone(),
         tls: TlsNeeds::default(),
         steps: Vec::new(),
-        action: Action::Respond { status: 200, body: position.to_string() },
+        action: Action::Respond {
+            status: 200,
+            body: position.to_string(),
+        },
     };
     let routes = conditions.iter().enumerate().map(route).collect();
-    Arc::new(Settings { routes, ..Settings::default() })
+    Arc::new(Settings {
+        routes,
+        ..Settings::default()
+    })
 }
 
 fn linear(conditions: &[Condition], sent: &Request<'_>) -> Result<Origin, LookupError> {
-    let first =
-        |path: &str| conditions.iter().position(|test| test.matches(&Request { path, ..*sent }));
+    let first = |path: &str| {
+        conditions
+            .iter()
+            .position(|test| test.matches(&Request { path, ..*sent }))
+    };
     let agreed = path::in_all_readings(&path::normalized(sent.path), first);
-    let position = agreed.ok_or(LookupError::Ambiguous)?.ok_or(LookupError::NoRoute)?;
+    let position = agreed
+        .ok_or(LookupError::Ambiguous)?
+        .ok_or(LookupError::NoRoute)?;
     Ok(Origin::Settings { position })
 }
 

@@ -11,12 +11,21 @@ const RULE: &str = "traefik.http.routers.r.rule=Host(`a`)";
 const USES_M: &str = "traefik.http.routers.r.middlewares=m";
 
 fn has_warning(table: &Table, problem: &Problem, effect: Effect) -> bool {
-    table.warnings().iter().any(|warning| (&warning.problem, warning.effect) == (problem, effect))
+    table
+        .warnings()
+        .iter()
+        .any(|warning| (&warning.problem, warning.effect) == (problem, effect))
 }
 
 fn steps(table: &Table) -> Vec<String> {
     let found = table.lookup(&request("a", "/")).unwrap();
-    found.entry.route.steps.iter().map(Step::to_string).collect()
+    found
+        .entry
+        .route
+        .steps
+        .iter()
+        .map(Step::to_string)
+        .collect()
 }
 
 #[test]
@@ -24,10 +33,18 @@ fn settings_come_first_and_each_kind_of_tag_keeps_its_order() {
     let routes = json!([{"path": "/s", "service": "first"}, {"path": "/s/t", "service": "never"}]);
     let mut table = table(json!({"routes": routes, "service": "last"}));
     register(&mut table, "host", &[&["urlprefix-a.org/"]]);
-    register(&mut table, "long", &[&["urlprefix-a.org/api", "urlprefix-c.org/api"]]);
+    register(
+        &mut table,
+        "long",
+        &[&["urlprefix-a.org/api", "urlprefix-c.org/api"]],
+    );
     register(&mut table, "wild", &[&["urlprefix-*.org/"]]);
     register(&mut table, "any", &[&["urlprefix-/api/v1"]]);
-    register(&mut table, "t", &[&[ENABLE, "traefik.http.routers.t.rule=Host(`t.org`)"]]);
+    register(
+        &mut table,
+        "t",
+        &[&[ENABLE, "traefik.http.routers.t.rule=Host(`t.org`)"]],
+    );
     let longer = "traefik.http.routers.u.rule=Host(`t.org`) && Path(`/u`)";
     register(&mut table, "u", &[&[ENABLE, longer]]);
     for (host, path, expected) in [
@@ -67,10 +84,16 @@ fn no_spelling_of_a_path_gets_past_a_closed_route() {
 fn a_service_gets_only_its_hosts_and_their_certificates() {
     let hosts = json!({"*": ["*.org"], "shop": ["shop.org"]});
     let mut table = table(json!({"allowed_hosts": hosts, "acme": {"accept_terms": true}}));
-    let changes =
-        register(&mut table, "web", &[&["urlprefix-a.org/", "urlprefix-a.net/", "urlprefix-/x"]]);
+    let changes = register(
+        &mut table,
+        "web",
+        &[&["urlprefix-a.org/", "urlprefix-a.net/", "urlprefix-/x"]],
+    );
     let wanted = changes.tls_hosts_set.iter().filter(|host| host.wants_acme);
-    assert_eq!(Vec::from_iter(wanted.map(|host| host.name.as_str())), ["a.org"]);
+    assert_eq!(
+        Vec::from_iter(wanted.map(|host| host.name.as_str())),
+        ["a.org"]
+    );
     let rule = "traefik.http.routers.r.rule=Host(`b.org`) || Host(`shop.org`) || Path(`/t`)";
     register(&mut table, "other", &[&[ENABLE, rule]]);
     for (host, path, expected) in [
@@ -86,7 +109,10 @@ fn a_service_gets_only_its_hosts_and_their_certificates() {
     }
     assert_eq!(table.tls_host("shop.org"), None);
     assert!(has_warning(&table, &Problem::Confined, Effect::Served));
-    let reserved = Problem::Reserved { host: "shop.org".into(), owner: "shop".into() };
+    let reserved = Problem::Reserved {
+        host: "shop.org".into(),
+        owner: "shop".into(),
+    };
     assert!(has_warning(&table, &reserved, Effect::Served));
 }
 
@@ -94,16 +120,30 @@ fn a_service_gets_only_its_hosts_and_their_certificates() {
 fn a_fabio_pool_has_the_weights_and_protections_of_its_members() {
     let mut table = table(json!({}));
     register(&mut table, "old", &[&["urlprefix-a/"]]);
-    register(&mut table, "new", &[&["urlprefix-a/ weight=0.1 allow=ip:10.0.0.0/8"]]);
+    register(
+        &mut table,
+        "new",
+        &[&["urlprefix-a/ weight=0.1 allow=ip:10.0.0.0/8"]],
+    );
     assert_eq!(destination(&table, "a", "/"), "new old");
     assert_eq!(steps(&table), ["allow only 10.0.0.0/8"]);
     let found = table.lookup(&request("a", "/")).unwrap();
-    let Action::Forward(forward) = &found.entry.route.action else { panic!("{found:?}") };
-    for (healthy, expected) in
-        [([1, 3], 10), ([2, 3], 20), ([0, 3], 0), ([1, 0], 100), ([11, 3], 100)]
-    {
+    let Action::Forward(forward) = &found.entry.route.action else {
+        panic!("{found:?}")
+    };
+    for (healthy, expected) in [
+        ([1, 3], 10),
+        ([2, 3], 20),
+        ([0, 3], 0),
+        ([1, 0], 100),
+        ([11, 3], 100),
+    ] {
         let picks = (0..100).map(|step| forward.pick(step * 10_000, |position| healthy[position]));
-        assert_eq!(picks.filter(|position| *position == 0).count(), expected, "{healthy:?}");
+        assert_eq!(
+            picks.filter(|position| *position == 0).count(),
+            expected,
+            "{healthy:?}"
+        );
     }
     let key = &forward.splits[1].backend;
     let declares = |tags: &[&str]| table.declared_backends("old", &strings(tags)).contains(key);
@@ -120,20 +160,40 @@ fn one_traefik_router_in_two_services_is_a_pool_or_a_conflict() {
     assert_eq!(destination(&table, "a", "/"), "blue green");
     register(&mut table, "green", &[&[ENABLE, RULE]]);
     assert_eq!(destination(&table, "a", "/"), "closed");
-    assert!(has_warning(&table, &Problem::Conflict("blue".into()), Effect::Closed));
+    assert!(has_warning(
+        &table,
+        &Problem::Conflict("blue".into()),
+        Effect::Closed
+    ));
     register(&mut table, "green", &[]);
-    assert_eq!((destination(&table, "a", "/").as_str(), table.warnings()), ("blue", &[][..]));
+    assert_eq!(
+        (destination(&table, "a", "/").as_str(), table.warnings()),
+        ("blue", &[][..])
+    );
 }
 
 #[test]
 fn during_a_deployment_the_latest_tags_count_and_all_instances_serve() {
     let mut table = table(json!({}));
-    let old = [ENABLE, RULE, "traefik.http.services.s.loadbalancer.server.port=80"];
+    let old = [
+        ENABLE,
+        RULE,
+        "traefik.http.services.s.loadbalancer.server.port=80",
+    ];
     let prefix = "traefik.http.middlewares.m.addprefix.prefix=/v2";
-    let new = [ENABLE, RULE, "traefik.http.services.s.loadbalancer.server.port=81", USES_M, prefix];
+    let new = [
+        ENABLE,
+        RULE,
+        "traefik.http.services.s.loadbalancer.server.port=81",
+        USES_M,
+        prefix,
+    ];
     register(&mut table, "web", &[&old, &new]);
     assert_eq!(steps(&table), ["add the prefix /v2"]);
-    assert_eq!(Vec::from_iter(table.backends().map(|key| key.port)), [Some(80), Some(81)]);
+    assert_eq!(
+        Vec::from_iter(table.backends().map(|key| key.port)),
+        [Some(80), Some(81)]
+    );
     assert!(has_warning(&table, &Problem::Disagreement, Effect::Served));
     register(&mut table, "web", &[&new, &old]);
     assert!(steps(&table).is_empty());
@@ -144,26 +204,58 @@ fn a_route_follows_a_middleware_of_another_service() {
     let mut table = table(json!({}));
     register(&mut table, "web", &[&[ENABLE, RULE, USES_M]]);
     assert_eq!(destination(&table, "a", "/"), "closed");
-    register(&mut table, "one", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/1"]]);
+    register(
+        &mut table,
+        "one",
+        &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/1"]],
+    );
     assert_eq!(steps(&table), ["add the prefix /1"]);
-    register(&mut table, "two", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/2"]]);
-    assert!(has_warning(&table, &Problem::AmbiguousReference("m".into()), Effect::Closed));
+    register(
+        &mut table,
+        "two",
+        &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/2"]],
+    );
+    assert!(has_warning(
+        &table,
+        &Problem::AmbiguousReference("m".into()),
+        Effect::Closed
+    ));
     register(&mut table, "one", &[]);
     assert_eq!(steps(&table), ["add the prefix /2"]);
-    register(&mut table, "two", &[&[ENABLE, "traefik.http.middlewares.m.chain.middlewares=m"]]);
-    assert!(has_warning(&table, &Problem::EndlessChain("m".into()), Effect::Closed));
+    register(
+        &mut table,
+        "two",
+        &[&[ENABLE, "traefik.http.middlewares.m.chain.middlewares=m"]],
+    );
+    assert!(has_warning(
+        &table,
+        &Problem::EndlessChain("m".into()),
+        Effect::Closed
+    ));
 }
 
 #[test]
 fn a_service_that_may_not_share_neither_closes_nor_replaces_a_middleware() {
     let mut table = table(json!({"traefik_shared_from": ["SSO"]}));
     register(&mut table, "web", &[&[ENABLE, RULE, USES_M]]);
-    register(&mut table, "sso", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/1"]]);
-    register(&mut table, "other", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/2"]]);
+    register(
+        &mut table,
+        "sso",
+        &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/1"]],
+    );
+    register(
+        &mut table,
+        "other",
+        &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/2"]],
+    );
     assert_eq!(steps(&table), ["add the prefix /1"]);
     register(&mut table, "sso", &[]);
     assert_eq!(destination(&table, "a", "/"), "closed");
-    assert!(has_warning(&table, &Problem::NotShared("m".into()), Effect::Closed));
+    assert!(has_warning(
+        &table,
+        &Problem::NotShared("m".into()),
+        Effect::Closed
+    ));
     table.set_settings(settings(json!({"traefik_shared_from": ["*"]})));
     assert_eq!(steps(&table), ["add the prefix /2"]);
 }
@@ -180,9 +272,20 @@ fn a_router_exposes_another_service_only_if_the_operator_shares_that() {
         "traefik.http.middlewares.m.ipallowlist.sourcerange=10.0.0.0/8",
     ];
     register(&mut table, "admin", &[&protected]);
-    register(&mut table, "web", &[&[ENABLE, RULE, "traefik.http.routers.r.service=s"]]);
-    assert_eq!(["a", "b"].map(|host| destination(&table, host, "/")), ["closed", "admin"]);
-    assert!(has_warning(&table, &Problem::NotShared("s".into()), Effect::Closed));
+    register(
+        &mut table,
+        "web",
+        &[&[ENABLE, RULE, "traefik.http.routers.r.service=s"]],
+    );
+    assert_eq!(
+        ["a", "b"].map(|host| destination(&table, host, "/")),
+        ["closed", "admin"]
+    );
+    assert!(has_warning(
+        &table,
+        &Problem::NotShared("s".into()),
+        Effect::Closed
+    ));
     table.set_settings(settings(json!({"traefik_shared_from": ["admin"]})));
     register(&mut table, "other", &[&[ENABLE, defines]]);
     assert_eq!(destination(&table, "a", "/"), "admin");
@@ -197,8 +300,14 @@ fn tags_need_the_operator_for_files_servers_and_listeners() {
         "listeners": [{"name": "inner", "listen": ":81"}],
     });
     for tags in [
-        [USES_M, "traefik.http.middlewares.m.basicauth.usersfile=/users"],
-        [USES_M, "traefik.http.middlewares.m.forwardauth.address=http://sso/check"],
+        [
+            USES_M,
+            "traefik.http.middlewares.m.basicauth.usersfile=/users",
+        ],
+        [
+            USES_M,
+            "traefik.http.middlewares.m.forwardauth.address=http://sso/check",
+        ],
         ["", "traefik.http.routers.r.middlewares=office@file"],
         ["", "traefik.http.routers.r.entrypoints=inner"],
         ["", "traefik.consulcatalog.connect=true"],
@@ -207,7 +316,10 @@ fn tags_need_the_operator_for_files_servers_and_listeners() {
         register(&mut table, "web", &[&[ENABLE, RULE, tags[0], tags[1]]]);
         assert_eq!(destination(&table, "a", "/"), "closed", "{tags:?}");
         table.set_settings(settings(allowing.clone()));
-        assert!(table.entries().all(|entry| !entry.route.is_closed()), "{tags:?}");
+        assert!(
+            table.entries().all(|entry| !entry.route.is_closed()),
+            "{tags:?}"
+        );
     }
 }
 
@@ -215,7 +327,11 @@ fn tags_need_the_operator_for_files_servers_and_listeners() {
 fn a_tcp_route_takes_only_its_listener_and_no_named_https_host() {
     let mut table = table(json!({"routes": [{"host": "own.org", "service": "own"}]}));
     register(&mut table, "web", &[&["urlprefix-web.org/"]]);
-    register(&mut table, "db", &[&["urlprefix-:5432 proto=tcp", "urlprefix-:1 proto=tcp"]]);
+    register(
+        &mut table,
+        "db",
+        &[&["urlprefix-:5432 proto=tcp", "urlprefix-:1 proto=tcp"]],
+    );
     assert!(!table.has_tls_routes("db"));
     for (service, name) in [("all", "*"), ("named", "own.org")] {
         let rule = format!("traefik.tcp.routers.{service}.rule=HostSNI(`{name}`)");
@@ -231,7 +347,11 @@ fn a_tcp_route_takes_only_its_listener_and_no_named_https_host() {
         ("https", Some("Web.org"), None),
         ("https", Some("own.org"), None),
     ] {
-        let found = table.lookup_tcp(Connection { listener, server_name, client: [1; 4].into() });
+        let found = table.lookup_tcp(Connection {
+            listener,
+            server_name,
+            client: [1; 4].into(),
+        });
         assert_eq!(
             found.and_then(|entry| entry.route.origin.service()),
             expected,
@@ -240,7 +360,11 @@ fn a_tcp_route_takes_only_its_listener_and_no_named_https_host() {
     }
     register(&mut table, "db", &[]);
     let (listener, server_name, client) = ("db", Some("own.org"), [1; 4].into());
-    let found = table.lookup_tcp(Connection { listener, server_name, client });
+    let found = table.lookup_tcp(Connection {
+        listener,
+        server_name,
+        client,
+    });
     assert_eq!(found.unwrap().route.origin.service(), Some("named"));
 }
 
@@ -249,10 +373,20 @@ fn allowed_hosts_give_a_tcp_route_for_any_name_no_https_host() {
     let mut table = table(json!({"allowed_hosts": ["web.org", "vault.org"]}));
     register(&mut table, "web", &[&["urlprefix-web.org/"]]);
     let rule = "traefik.tcp.routers.r.rule=HostSNI(`*`)";
-    register(&mut table, "vault", &[&[ENABLE, rule, "traefik.tcp.routers.r.tls.passthrough=true"]]);
+    register(
+        &mut table,
+        "vault",
+        &[&[ENABLE, rule, "traefik.tcp.routers.r.tls.passthrough=true"]],
+    );
     let is_taken = |name| {
         let (listener, client) = ("https", [1; 4].into());
-        table.lookup_tcp(Connection { listener, server_name: Some(name), client }).is_some()
+        table
+            .lookup_tcp(Connection {
+                listener,
+                server_name: Some(name),
+                client,
+            })
+            .is_some()
     };
     assert_eq!(["web.org", "vault.org"].map(is_taken), [false, true]);
 }
@@ -264,28 +398,63 @@ fn middlewares_under_a_misspelled_section_close_only_their_router() {
         let stray = format!("traefik.{section}routers.r.Middlewares=m");
         let other = "traefik.http.routers.other.rule=Host(`b`)";
         register(&mut table, "web", &[&[ENABLE, RULE, other, &stray]]);
-        assert_eq!(["a", "b"].map(|host| destination(&table, host, "/")), ["closed", "web"]);
+        assert_eq!(
+            ["a", "b"].map(|host| destination(&table, host, "/")),
+            ["closed", "web"]
+        );
     }
 }
 
 #[test]
 fn a_change_reports_only_what_differs_and_leaves_clones_alone() {
     let mut table = table(json!({}));
-    let first = register(&mut table, "web", &[&["urlprefix-a.org/", "urlprefix-b.org/"]]);
-    first.routes_added.iter().for_each(|entry| entry.attach(7_u8));
+    let first = register(
+        &mut table,
+        "web",
+        &[&["urlprefix-a.org/", "urlprefix-b.org/"]],
+    );
+    first
+        .routes_added
+        .iter()
+        .for_each(|entry| entry.attach(7_u8));
     let tags = ["urlprefix-a.org/", "urlprefix-b.org/", "other"];
     assert!(register(&mut table, "web", &[&tags, &tags[..2]]).is_empty());
-    assert!(table.set_settings(settings(json!({"request_id": true}))).is_empty());
+    assert!(
+        table
+            .set_settings(settings(json!({"request_id": true})))
+            .is_empty()
+    );
     let before = table.clone();
-    let changes = register(&mut table, "web", &[&["urlprefix-a.org/", "urlprefix-c.org/"]]);
-    let host = TlsHost { name: "c.org".into(), wants_acme: false, asks_client_certificate: false };
+    let changes = register(
+        &mut table,
+        "web",
+        &[&["urlprefix-a.org/", "urlprefix-c.org/"]],
+    );
+    let host = TlsHost {
+        name: "c.org".into(),
+        wants_acme: false,
+        asks_client_certificate: false,
+    };
     assert_eq!(
         (changes.tls_hosts_set, changes.tls_hosts_removed),
         (vec![host], strings(&["b.org"]))
     );
-    assert_eq!((changes.routes_added.len(), changes.routes_removed.len()), (1, 1));
-    assert_eq!(table.lookup(&request("a.org", "/")).unwrap().entry.attached(), Some(&7_u8));
-    assert_eq!([&before, &table].map(|table| destination(table, "b.org", "/")), ["web", "NoRoute"]);
+    assert_eq!(
+        (changes.routes_added.len(), changes.routes_removed.len()),
+        (1, 1)
+    );
+    assert_eq!(
+        table
+            .lookup(&request("a.org", "/"))
+            .unwrap()
+            .entry
+            .attached(),
+        Some(&7_u8)
+    );
+    assert_eq!(
+        [&before, &table].map(|table| destination(table, "b.org", "/")),
+        ["web", "NoRoute"]
+    );
 }
 
 #[test]
@@ -293,19 +462,35 @@ fn a_tag_can_neither_change_via_nor_ask_for_a_very_slow_hash() {
     for (options, expected) in [
         (&["headers.customrequestheaders.Via="][..], "closed"),
         (&["headers.customrequestheaders.via=1.1 other"], "closed"),
-        (&["headers.customrequestheaders.Connection=close, Via"], "closed"),
+        (
+            &["headers.customrequestheaders.Connection=close, Via"],
+            "closed",
+        ),
         (&["headers.customrequestheaders.Connection=Upgrade"], "web"),
         (&["headers.customresponseheaders.Via="], "web"),
-        (&["basicauth.users=a:{SHA}x", "basicauth.headerfield=Via"], "closed"),
-        (&["forwardauth.address=http://sso/", "forwardauth.authresponseheaders=Via"], "closed"),
+        (
+            &["basicauth.users=a:{SHA}x", "basicauth.headerfield=Via"],
+            "closed",
+        ),
+        (
+            &[
+                "forwardauth.address=http://sso/",
+                "forwardauth.authresponseheaders=Via",
+            ],
+            "closed",
+        ),
         (&["forwardauth.address=http://sso/"], "web"),
         (&["basicauth.users=a:$2y$12$x"], "web"),
         (&["basicauth.users=a:$2y$12$x,b:$2a$13$x"], "closed"),
     ] {
         let mut table = table(json!({"allowed_auth_urls": ["http://sso"]}));
-        let own = options.iter().map(|option| format!("traefik.http.middlewares.m.{option}"));
+        let own = options
+            .iter()
+            .map(|option| format!("traefik.http.middlewares.m.{option}"));
         let own = Vec::from_iter(own);
-        let tags = [ENABLE, RULE, USES_M].into_iter().chain(own.iter().map(String::as_str));
+        let tags = [ENABLE, RULE, USES_M]
+            .into_iter()
+            .chain(own.iter().map(String::as_str));
         register(&mut table, "web", &[&Vec::from_iter(tags)]);
         assert_eq!(destination(&table, "a", "/"), expected, "{options:?}");
     }
@@ -318,14 +503,26 @@ fn a_change_reports_a_name_that_it_makes_ambiguous() {
         let tag = format!("traefik.http.middlewares.m.addprefix.prefix=/{prefix}");
         let warnings = register(&mut table, service, &[&[ENABLE, &tag]]).warnings;
         let problem = Problem::AmbiguousName("m".into());
-        assert_eq!(warnings.iter().filter(|warning| warning.problem == problem).count(), count);
+        assert_eq!(
+            warnings
+                .iter()
+                .filter(|warning| warning.problem == problem)
+                .count(),
+            count
+        );
     }
 }
 
 #[test]
 fn only_whole_names_in_lower_case_are_dns_names() {
-    assert!(["a.example.org", "xn--bcher-kva.test"].into_iter().all(is_dns_name));
-    let malformed = ["", "a..test", "..", "a/b.test", "a?b.test", "-a.test", "a_b.test"];
+    assert!(
+        ["a.example.org", "xn--bcher-kva.test"]
+            .into_iter()
+            .all(is_dns_name)
+    );
+    let malformed = [
+        "", "a..test", "..", "a/b.test", "a?b.test", "-a.test", "a_b.test",
+    ];
     let others = ["*.a.test", "10.0.0.1", "::1", "intranet", "A.test"];
     for name in malformed.into_iter().chain(others) {
         assert!(!is_dns_name(name), "{name}");

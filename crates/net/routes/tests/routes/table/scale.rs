@@ -11,7 +11,10 @@ use super::{register, register_with_health, request, table};
 fn with_services(count: usize) -> Table {
     let mut table = table(json!({}));
     for number in 0..count {
-        let tags = [format!("urlprefix-h{number}.org/"), format!("urlprefix-all.org/p{number}/")];
+        let tags = [
+            format!("urlprefix-h{number}.org/"),
+            format!("urlprefix-all.org/p{number}/"),
+        ];
         register(&mut table, &format!("s{number}"), &[&[&tags[0], &tags[1]]]);
     }
     table
@@ -26,10 +29,20 @@ fn a_request_tests_one_route_and_a_change_replaces_one() {
             tested.set(tested.get() + 1);
             entry.route.matches(&request(host, path))
         });
-        assert_eq!((found.unwrap().route.origin.service(), tested.get()), (Some("s77"), 1));
+        assert_eq!(
+            (found.unwrap().route.origin.service(), tested.get()),
+            (Some("s77"), 1)
+        );
     }
-    let changes = register(&mut table, "s7", &[&["urlprefix-h7.org/", "urlprefix-all.org/new/"]]);
-    assert_eq!((changes.routes_added.len(), changes.routes_removed.len()), (1, 1));
+    let changes = register(
+        &mut table,
+        "s7",
+        &[&["urlprefix-h7.org/", "urlprefix-all.org/new/"]],
+    );
+    assert_eq!(
+        (changes.routes_added.len(), changes.routes_removed.len()),
+        (1, 1)
+    );
 }
 
 #[test]
@@ -39,7 +52,10 @@ fn a_change_in_health_replaces_only_the_routes_that_it_decides() {
     assert!(register_with_health(&mut table, "s7", &[(tags, true), (tags, false)]).is_empty());
     assert!(register_with_health(&mut table, "s7", &[(tags, false), (tags, true)]).is_empty());
     let changes = register_with_health(&mut table, "s7", &[(tags, false), (tags, false)]);
-    assert_eq!((changes.routes_added.len(), changes.routes_removed.len()), (2, 2));
+    assert_eq!(
+        (changes.routes_added.len(), changes.routes_removed.len()),
+        (2, 2)
+    );
     assert!(changes.backends_removed.is_empty() && changes.tls_hosts_set.is_empty());
 }
 
@@ -51,6 +67,11 @@ fn the_table_is_walked_again_only_after_its_routes_change() {
     register(&mut table, "s1", &[tags, tags]);
     assert!(std::ptr::eq(table.summary(), earlier.summary()));
     register(&mut table, "s1", &[&["urlprefix-h1.org/ auth=unknown"]]);
-    let counts = |table: &Table| (table.summary().closed_routes, table.summary().warnings.len());
+    let counts = |table: &Table| {
+        (
+            table.summary().closed_routes,
+            table.summary().warnings.len(),
+        )
+    };
     assert_eq!([counts(&earlier), counts(&table)], [(0, 0), (1, 1)]);
 }

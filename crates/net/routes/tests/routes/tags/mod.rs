@@ -26,12 +26,18 @@ fn declared(tags: &[&str]) -> Declarations {
 
 fn declared_with(block: Value, tags: &[&str]) -> Declarations {
     let tags: Vec<String> = tags.iter().map(|tag| tag.to_string()).collect();
-    let room = PatternRoom { known: &Default::default(), bytes_max: usize::MAX };
+    let room = PatternRoom {
+        known: &Default::default(),
+        bytes_max: usize::MAX,
+    };
     read("my.web", &tags, &settings_with(block), room).unwrap()
 }
 
 fn with_rule(rule: &str) -> Declarations {
-    declared(&["traefik.enable=true", &format!("traefik.http.routers.a.rule={rule}")])
+    declared(&[
+        "traefik.enable=true",
+        &format!("traefik.http.routers.a.rule={rule}"),
+    ])
 }
 
 fn has_closed_part(parts: &[Part]) -> bool {
@@ -45,8 +51,14 @@ fn is_closed(route: &DeclaredRoute) -> bool {
 fn has_complaint(declared: &Declarations) -> bool {
     !declared.warnings.is_empty()
         || declared.routes.iter().any(is_closed)
-        || declared.middlewares.values().any(|middleware| has_closed_part(&middleware.parts))
-        || declared.services.values().any(|action| matches!(action, Action::Closed(_)))
+        || declared
+            .middlewares
+            .values()
+            .any(|middleware| has_closed_part(&middleware.parts))
+        || declared
+            .services
+            .values()
+            .any(|action| matches!(action, Action::Closed(_)))
 }
 
 #[test]
@@ -62,7 +74,9 @@ fn a_rule_with_bad_syntax_is_left_out_and_says_where() {
         ("Path(`/{a`)", "closing brace"),
         (&too_deep, "at most 16 levels"),
     ] {
-        let Declarations { routes, warnings, .. } = with_rule(rule);
+        let Declarations {
+            routes, warnings, ..
+        } = with_rule(rule);
         let text = warnings[0].to_string();
         assert!(routes.is_empty() && text.contains(expected), "{text}");
         assert!(text.contains("traefik.http.routers.a.rule"), "{text}");
@@ -71,7 +85,10 @@ fn a_rule_with_bad_syntax_is_left_out_and_says_where() {
 
 #[test]
 fn a_matcher_that_cannot_be_tested_closes_all_that_the_rule_may_match() {
-    for rule in [r"Host(`a`) && PathRegexp(`\Q/\E`)", "Host(`a`) && !PathRegexp(`/ü`)"] {
+    for rule in [
+        r"Host(`a`) && PathRegexp(`\Q/\E`)",
+        "Host(`a`) && !PathRegexp(`/ü`)",
+    ] {
         let route = with_rule(rule).routes.remove(0);
         assert!(is_closed(&route));
         assert_eq!(route.condition, Condition::host("a"));
@@ -85,9 +102,14 @@ fn a_router_can_name_its_syntax() {
     let condition = |syntax: &str| {
         let syntax = format!("traefik.http.routers.a.ruleSyntax={syntax}");
         let rule = "traefik.http.routers.a.rule=HostRegexp(`a.b`) && Path(`/{c}`)";
-        declared(&["traefik.enable=true", rule, &syntax]).routes[0].condition.to_string()
+        declared(&["traefik.enable=true", rule, &syntax]).routes[0]
+            .condition
+            .to_string()
     };
-    assert_eq!(condition("v2"), r"host matches (?i)^a\.b$ and path matches ^/(?:[^/]+)$");
+    assert_eq!(
+        condition("v2"),
+        r"host matches (?i)^a\.b$ and path matches ^/(?:[^/]+)$"
+    );
     assert_eq!(condition("v3"), "host matches a.b and path is /{c}");
 }
 
@@ -99,11 +121,22 @@ fn the_settings_choose_the_prefixes_and_the_defaults() {
         "traefik_default_rule": "Host(`{{ normalize .Name }}.a`) && Path(`/{{.Name}}`)",
         "traefik_enable_by_default": true,
     });
-    let tags = ["edge-b/", "urlprefix-c/", "dmz.http.routers.a.priority=1", "traefik.enable=false"];
+    let tags = [
+        "edge-b/",
+        "urlprefix-c/",
+        "dmz.http.routers.a.priority=1",
+        "traefik.enable=false",
+    ];
     let routes = declared_with(block.clone(), &tags).routes;
     let conditions = Vec::from_iter(routes.iter().map(|route| route.condition.to_string()));
-    assert_eq!(conditions, ["host is b", "host is my-web.a and path is /my.web"]);
-    assert_eq!(declared_with(block, &["primary", "dmzone.a"]), Declarations::default());
+    assert_eq!(
+        conditions,
+        ["host is b", "host is my-web.a and path is /my.web"]
+    );
+    assert_eq!(
+        declared_with(block, &["primary", "dmzone.a"]),
+        Declarations::default()
+    );
 }
 
 #[test]
@@ -120,37 +153,64 @@ fn a_misspelled_protection_closes_its_fabio_route() {
         let routes = declared(&[&format!("urlprefix-/a {options}"), "urlprefix-/b"]).routes;
         assert!(is_closed(&routes[0]) && !is_closed(&routes[1]), "{options}");
     }
-    assert!(is_closed(&declared(&["urlprefix-:22 proto=tcp auth=staff"]).routes[0]));
+    assert!(is_closed(
+        &declared(&["urlprefix-:22 proto=tcp auth=staff"]).routes[0]
+    ));
     let harmless = declared(&["urlprefix-/a register=b path=/c"]);
     assert!(!is_closed(&harmless.routes[0]) && harmless.warnings.len() == 2);
 }
 
 #[test]
 fn mistakes_that_fabio_accepts_are_not_silent() {
-    for (tag, expected) in
-        [("urlprefix-a/ weight=10", "0.1"), ("urlprefix-a/,urlprefix-b/", "comma")]
-    {
-        let Declarations { routes, warnings, .. } = declared(&[tag]);
-        assert!(!is_closed(&routes[0]) && warnings[0].to_string().contains(expected), "{tag}");
+    for (tag, expected) in [
+        ("urlprefix-a/ weight=10", "0.1"),
+        ("urlprefix-a/,urlprefix-b/", "comma"),
+    ] {
+        let Declarations {
+            routes, warnings, ..
+        } = declared(&[tag]);
+        assert!(
+            !is_closed(&routes[0]) && warnings[0].to_string().contains(expected),
+            "{tag}"
+        );
     }
-    assert!(is_closed(&declared(&["urlprefix-a/", "allow=ip:10.0.0.0/8"]).routes[0]));
-    assert!(!has_complaint(&declared(&["urlprefix-a/ weight=1", "allow=everything"])));
+    assert!(is_closed(
+        &declared(&["urlprefix-a/", "allow=ip:10.0.0.0/8"]).routes[0]
+    ));
+    assert!(!has_complaint(&declared(&[
+        "urlprefix-a/ weight=1",
+        "allow=everything"
+    ])));
 }
 
 #[test]
 fn mistakes_that_traefik_accepts_are_not_silent() {
     let rule = "traefik.http.routers.a.rule=Host(`a`)";
     for (tag, expected) in [
-        ("traefik.http.routers.b.middlewares=m", r#""b": this router has no rule"#),
+        (
+            "traefik.http.routers.b.middlewares=m",
+            r#""b": this router has no rule"#,
+        ),
         ("traefik.http.routers.a.middlewares", "it has no value"),
-        (" traefik.http.routers.a.middlewares=m", r#"starts with " traefik" instead"#),
-        ("treafik.http.routers.a.middlewares=m", r#"starts with "treafik" instead"#),
+        (
+            " traefik.http.routers.a.middlewares=m",
+            r#"starts with " traefik" instead"#,
+        ),
+        (
+            "treafik.http.routers.a.middlewares=m",
+            r#"starts with "treafik" instead"#,
+        ),
     ] {
-        let Declarations { routes, warnings, .. } = declared(&["traefik.enable=true", rule, tag]);
+        let Declarations {
+            routes, warnings, ..
+        } = declared(&["traefik.enable=true", rule, tag]);
         assert!(!routes.iter().any(is_closed), "{tag}");
         assert!(warnings[0].to_string().contains(expected), "{warnings:?}");
     }
-    let second_proxy = ["traefik2.enable=true", "traefik2.http.routers.a.middlewares=m"];
+    let second_proxy = [
+        "traefik2.enable=true",
+        "traefik2.http.routers.a.middlewares=m",
+    ];
     let tags = [["traefik.enable=true", rule], second_proxy].concat();
     assert!(!has_complaint(&declared(&tags)));
 }
@@ -159,8 +219,15 @@ fn mistakes_that_traefik_accepts_are_not_silent() {
 fn a_missing_option_shows_the_tag_that_may_be_its_misspelling() {
     let typo = "traefik.http.middlewares.m.ipallowlist.sourcerang";
     let middlewares = declared(&["traefik.enable=true", &format!("{typo}=10.0.0.1")]).middlewares;
-    let [Part::Closed(problem)] = middlewares["m"].parts.as_slice() else { panic!() };
-    assert!(problem.to_string().ends_with(&format!("is {typo:?} a typo?")), "{problem}");
+    let [Part::Closed(problem)] = middlewares["m"].parts.as_slice() else {
+        panic!()
+    };
+    assert!(
+        problem
+            .to_string()
+            .ends_with(&format!("is {typo:?} a typo?")),
+        "{problem}"
+    );
 }
 
 #[test]
@@ -173,10 +240,18 @@ fn options_say_how_to_talk_to_instances() {
         Target::Action(action) => split(action),
         Target::Service(name) => panic!("{name}"),
     };
-    assert_eq!(fabio("urlprefix-/ proto=grpc").backend.protocol, InstanceProtocol::H2c);
-    assert_eq!(fabio("urlprefix-/ weight=.05").share, Share::EachInstance(50_000));
+    assert_eq!(
+        fabio("urlprefix-/ proto=grpc").backend.protocol,
+        InstanceProtocol::H2c
+    );
+    assert_eq!(
+        fabio("urlprefix-/ weight=.05").share,
+        Share::EachInstance(50_000)
+    );
     assert_eq!(fabio("urlprefix-/ weight=-1").share, Share::Even);
-    let version = fabio("urlprefix-:1 proto=tcp pxyproto=true").backend.proxy_protocol;
+    let version = fabio("urlprefix-:1 proto=tcp pxyproto=true")
+        .backend
+        .proxy_protocol;
     assert_eq!(version, Some(ProxyProtocol::V1));
     let services = declared(&[
         "traefik.enable=true",
@@ -185,7 +260,10 @@ fn options_say_how_to_talk_to_instances() {
         "traefik.tcp.services.a.loadbalancer.proxyProtocol.version=2",
     ])
     .services;
-    let (http, tcp) = (split(&services["a"]).backend, split(&services["tcp:a"]).backend);
+    let (http, tcp) = (
+        split(&services["a"]).backend,
+        split(&services["tcp:a"]).backend,
+    );
     assert!(http.is_mesh && http.protocol == InstanceProtocol::H2c);
     assert_eq!(tcp.proxy_protocol, Some(ProxyProtocol::V2));
 }
@@ -193,12 +271,19 @@ fn options_say_how_to_talk_to_instances() {
 #[test]
 fn what_exceeds_a_limit_never_opens_a_route() {
     let long = "1".repeat(ROUTING_TAG_BYTES_MAX);
-    assert!(is_closed(&declared(&[&format!("urlprefix-/ x={long} auth=a")]).routes[0]));
+    assert!(is_closed(
+        &declared(&[&format!("urlprefix-/ x={long} auth=a")]).routes[0]
+    ));
     let middlewares = format!("traefik.http.routers.a.middlewares={long}");
-    assert!(is_closed(&declared(&["traefik.enable=true", &middlewares]).routes[0]));
+    assert!(is_closed(
+        &declared(&["traefik.enable=true", &middlewares]).routes[0]
+    ));
     let many = declared(&["urlprefix-/"; ROUTING_TAGS_MAX + 1]);
     assert!(many.routes.is_empty() && many.warnings.len() == 1);
-    let rule = format!("Host(`a`){}", " && PathRegexp(`a`)".repeat(TAG_PATTERNS_MAX + 1));
+    let rule = format!(
+        "Host(`a`){}",
+        " && PathRegexp(`a`)".repeat(TAG_PATTERNS_MAX + 1)
+    );
     assert!(is_closed(&with_rule(&rule).routes[0]));
 }
 
@@ -206,7 +291,9 @@ fn what_exceeds_a_limit_never_opens_a_route() {
 fn a_user_who_is_listed_twice_has_the_last_password() {
     let users = "traefik.http.middlewares.m.basicauth.users=ann:{SHA}old,ann:{SHA}new";
     let middlewares = declared(&["traefik.enable=true", users]).middlewares;
-    let [Part::Step(Step::BasicAuth(auth))] = middlewares["m"].parts.as_slice() else { panic!() };
+    let [Part::Step(Step::BasicAuth(auth))] = middlewares["m"].parts.as_slice() else {
+        panic!()
+    };
     let hashes: Vec<&str> = auth.users.iter().map(|user| user.hash.expose()).collect();
     assert_eq!(hashes, ["{SHA}new"]);
 }

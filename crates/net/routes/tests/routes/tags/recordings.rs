@@ -44,7 +44,9 @@ fn each_set_is_routed_as_recorded_or_gets_a_warning() {
     assert!(public.into_iter().flat_map(parse).count() >= 70);
     let sets = public.into_iter().chain(written).flat_map(parse);
     let faults = Vec::from_iter(sets.flat_map(|set| {
-        set.faults().into_iter().map(move |fault| format!("{}: {fault}", set.name))
+        set.faults()
+            .into_iter()
+            .map(move |fault| format!("{}: {fault}", set.name))
     }));
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
@@ -53,7 +55,10 @@ fn parse(text: &str) -> Vec<TagSet<'_>> {
     let mut sets: Vec<TagSet<'_>> = Vec::new();
     for line in text.lines() {
         let (word, rest) = line.trim().split_once(' ').unwrap_or_default();
-        sets.extend((word == "set").then(|| TagSet { name: rest, ..TagSet::default() }));
+        sets.extend((word == "set").then(|| TagSet {
+            name: rest,
+            ..TagSet::default()
+        }));
         let Some(set) = sets.last_mut() else { continue };
         match word {
             "service" => set.instances.push((rest, Vec::new())),
@@ -63,7 +68,11 @@ fn parse(text: &str) -> Vec<TagSet<'_>> {
             "=>" => set.requests.last_mut().unwrap().1 = rest,
             "tribune" => set.requests.last_mut().unwrap().2 = Some(rest),
             _ if line.starts_with("  ") => {
-                set.instances.last_mut().unwrap().1.push(line.trim().to_owned());
+                set.instances
+                    .last_mut()
+                    .unwrap()
+                    .1
+                    .push(line.trim().to_owned());
             }
             _ => {}
         }
@@ -78,7 +87,11 @@ impl TagSet<'_> {
         for (request, recorded, ours) in &self.requests {
             let result = self.send(&table, request);
             // Only the proxy makes cookies.
-            let expected = ours.unwrap_or(recorded).split(" | < set-cookie").next().unwrap();
+            let expected = ours
+                .unwrap_or(recorded)
+                .split(" | < set-cookie")
+                .next()
+                .unwrap();
             if result != expected || ours.is_some() && self.warnings.is_empty() {
                 faults.push(format!("{request} => {result}, but expected {expected}"));
             }
@@ -136,15 +149,32 @@ impl TagSet<'_> {
             _ => &table.settings().listener(&format!(":{port}")).unwrap().name,
         };
         let (is_tls, client) = (scheme == "https", [127, 0, 0, 1].into());
-        let request =
-            Request { listener, is_tls, method, host, path, query, headers: &headers, client };
+        let request = Request {
+            listener,
+            is_tls,
+            method,
+            host,
+            path,
+            query,
+            headers: &headers,
+            client,
+        };
         let sent = BTreeMap::from_iter(headers.iter().cloned());
-        let exchange = Exchange { request, path: path.to_owned(), sent, changes: BTreeMap::new() };
-        let connection = Connection { listener, server_name: is_tls.then_some(name), client };
+        let exchange = Exchange {
+            request,
+            path: path.to_owned(),
+            sent,
+            changes: BTreeMap::new(),
+        };
+        let connection = Connection {
+            listener,
+            server_name: is_tls.then_some(name),
+            client,
+        };
         let result = match (table.lookup_tcp(connection), table.lookup(&request)) {
-            (Some(entry), _) => {
-                self.follow(table, &entry.route, exchange).map_err(|_| "no connection".to_owned())
-            }
+            (Some(entry), _) => self
+                .follow(table, &entry.route, exchange)
+                .map_err(|_| "no connection".to_owned()),
             (None, _) if listener == "db" => Err("no connection".to_owned()),
             (None, Ok(found)) => self.follow(table, &found.entry.route, exchange),
             (None, Err(_)) => Err("404".to_owned()),
@@ -159,7 +189,10 @@ impl TagSet<'_> {
         route: &Route,
         mut exchange: Exchange<'_>,
     ) -> Result<String, String> {
-        route.steps.iter().try_for_each(|step| exchange.pass(step))?;
+        route
+            .steps
+            .iter()
+            .try_for_each(|step| exchange.pass(step))?;
         match &route.action {
             Action::Forward(forward) => self.forward(table, route.transport, forward, exchange),
             Action::Redirect(redirect) => exchange.redirect(redirect).and(Err("404".to_owned())),
@@ -177,13 +210,21 @@ impl TagSet<'_> {
     ) -> Result<String, String> {
         let mut weights = forward.splits.iter().zip(forward.weights(|_| 1));
         let split = weights.find(|(_, weight)| *weight > 0).unwrap().0;
-        assert!(weights.all(|(_, weight)| weight == 0), "{}: several backends", self.name);
-        split.rewrites.iter().for_each(|rewrite| exchange.rewrite(rewrite));
+        assert!(
+            weights.all(|(_, weight)| weight == 0),
+            "{}: several backends",
+            self.name
+        );
+        split
+            .rewrites
+            .iter()
+            .for_each(|rewrite| exchange.rewrite(rewrite));
         let key = &split.backend;
         let own = self.registrations(&key.service).zip(1..);
         let declares = |tags: &[String]| table.declared_backends(&key.service, tags).contains(key);
-        let chosen =
-            own.filter(|(own, _)| own.is_healthy && declares(own.tags)).map(|(_, count)| count);
+        let chosen = own
+            .filter(|(own, _)| own.is_healthy && declares(own.tags))
+            .map(|(_, count)| count);
         let number = match Vec::from_iter(chosen).as_slice() {
             [1] => String::new(),
             [count] => format!("#{count}"),
@@ -201,7 +242,11 @@ impl TagSet<'_> {
         let mut line = format!("200 {}{number} {}", key.service, exchange.path);
         let query = exchange.request.query;
         line.extend((!query.is_empty()).then(|| format!("?{query}")));
-        line.extend(key.port.filter(|port| *port != 8000).map(|port| format!(" :{port}")));
+        line.extend(
+            key.port
+                .filter(|port| *port != 8000)
+                .map(|port| format!(" :{port}")),
+        );
         line.extend((is_https || transport == Transport::TlsPassthrough).then_some(" tls"));
         line.extend(transport.is_tcp().then_some(" tcp"));
         for ((is_response, name), value) in exchange.changes {
@@ -227,15 +272,22 @@ impl Exchange<'_> {
                 let user = auth.users.iter().find(|user| user.name == "user");
                 let has_hash = user.is_some_and(|user| !user.hash.expose().starts_with("$$"));
                 if !has_hash || !has("authorization", "Basic dXNlcjpwYXNzd29yZA==") {
-                    return Err(format!("401 | < www-authenticate: Basic realm={:?}", auth.realm));
+                    return Err(format!(
+                        "401 | < www-authenticate: Basic realm={:?}",
+                        auth.realm
+                    ));
                 }
-                auth.user_header.iter().for_each(|name| self.set(false, name, "user"));
+                auth.user_header
+                    .iter()
+                    .for_each(|name| self.set(false, name, "user"));
                 if auth.removes_header {
                     self.set(false, "authorization", "(removed)");
                 }
             }
             Step::ForwardAuth(auth) if has("cookie", "session=good") => {
-                auth.response_headers.iter().for_each(|name| self.set(false, name, "user"));
+                auth.response_headers
+                    .iter()
+                    .for_each(|name| self.set(false, name, "user"));
             }
             Step::ForwardAuth(_) => {
                 return Err("302 | < location: https://login.example.org/".into());
@@ -246,18 +298,34 @@ impl Exchange<'_> {
     }
 
     fn redirect(&self, redirect: &Redirect) -> Result<(), String> {
-        let found = redirect.apply(&Request { path: &self.path, ..self.request });
-        found.map_or(Ok(()), |to| Err(format!("{} | < location: {}", to.status, to.location)))
+        let found = redirect.apply(&Request {
+            path: &self.path,
+            ..self.request
+        });
+        found.map_or(Ok(()), |to| {
+            Err(format!("{} | < location: {}", to.status, to.location))
+        })
     }
 
     fn rewrite(&mut self, rewrite: &Rewrite) {
         if let Some(rewritten) = rewrite.apply(&self.path).unwrap() {
             self.path = rewritten.path;
-            rewritten.header.iter().for_each(|(name, value)| self.set(false, name, value));
+            rewritten
+                .header
+                .iter()
+                .for_each(|(name, value)| self.set(false, name, value));
         }
     }
 
-    fn edit(&mut self, is_response: bool, HeaderEdit { name, action, value }: &HeaderEdit) {
+    fn edit(
+        &mut self,
+        is_response: bool,
+        HeaderEdit {
+            name,
+            action,
+            value,
+        }: &HeaderEdit,
+    ) {
         match action {
             HeaderAction::SetOverTls if !self.request.is_tls => {}
             HeaderAction::Remove if !is_response && !self.sent.contains_key(name) => {}
@@ -267,6 +335,7 @@ impl Exchange<'_> {
     }
 
     fn set(&mut self, is_response: bool, name: &str, value: &str) {
-        self.changes.insert((is_response, name.to_owned()), value.to_owned());
+        self.changes
+            .insert((is_response, name.to_owned()), value.to_owned());
     }
 }

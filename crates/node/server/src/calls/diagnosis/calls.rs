@@ -16,12 +16,17 @@ pub(super) fn troubled(view: &View, pairs: &[PairCalls]) -> TroubledCalls {
     for callers in pairs.chunk_by(|one, next| one.destination == next.destination) {
         failing_calls.append(&mut failing(view, callers));
     }
-    TroubledCalls { failing: failing_calls, denied: pairs.iter().filter_map(denied).collect() }
+    TroubledCalls {
+        failing: failing_calls,
+        denied: pairs.iter().filter_map(denied).collect(),
+    }
 }
 
 /// All `callers` have the same destination.
 fn failing(view: &View, callers: &[PairCalls]) -> Vec<FailingCalls> {
-    let Some(first) = callers.iter().find(|pair| pair.failing.is_some()) else { return Vec::new() };
+    let Some(first) = callers.iter().find(|pair| pair.failing.is_some()) else {
+        return Vec::new();
+    };
     let service = first.destination.as_str().into();
     let proxies = view.catalog().endpoints(&service).map(|row| &**row);
     let is_tcp = speaks_tcp(view.entries(), &first.destination, proxies);
@@ -60,10 +65,19 @@ pub(super) fn decisions(
     let pairs = failing.chain(calls.denied.iter().map(DeniedCalls::pair));
     let mut intentions = IntentionIndex::new(view.entries());
     let decide = |pair: ServicePair| {
-        let call = Call { source: &pair.source, destination: &pair.destination };
+        let call = Call {
+            source: &pair.source,
+            destination: &pair.destination,
+        };
         let intention = intentions.find(call);
         let verdict = intention.map_or(default, Intention::verdict);
-        (pair, Decision { verdict, has_intention: intention.is_some() })
+        (
+            pair,
+            Decision {
+                verdict,
+                has_intention: intention.is_some(),
+            },
+        )
     };
     pairs.map(decide).collect_map()
 }

@@ -121,10 +121,16 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
     let (view, role, now_ms) = (server.view(), server.shared.role(), wall_ms());
     let index = Some(view.catalog_index());
     if checks.index != index {
-        *checks = NotableChecks { index, rows: notable_checks(&view, now_ms) };
+        *checks = NotableChecks {
+            index,
+            rows: notable_checks(&view, now_ms),
+        };
     }
     let default = Verdict::of(server.profile.calls.mesh.allows_by_default());
-    let decisions = leader.calls.as_ref().map(|all| calls::decisions(&view, all, default));
+    let decisions = leader
+        .calls
+        .as_ref()
+        .map(|all| calls::decisions(&view, all, default));
     Facts {
         now_ms,
         datacenter: server.profile.datacenter.clone(),
@@ -135,14 +141,19 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
         leader,
         agents: agents(server, &view),
         federation: federation(server),
-        consul: ConsulFacts { awaits_data: awaits_data(&view), ..consul(server) },
+        consul: ConsulFacts {
+            awaits_data: awaits_data(&view),
+            ..consul(server)
+        },
         view,
     }
 }
 
 fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
     let Some(pool) = &server.profile.calls.lan else {
-        let name = view.server(server.profile.raft_id).map(|row| row.name.to_string());
+        let name = view
+            .server(server.profile.raft_id)
+            .map(|row| row.name.to_string());
         let own_end = server.profile.calls.diagnosis.own_certificate_end.as_ref();
         return vec![RunningAgent {
             name: name.unwrap_or_else(|| server.profile.rpc_address.clone()),
@@ -161,31 +172,51 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
         has_envoy: member.tags.get(ENVOY).is_some(),
         has_refused_token: member.tags.get(REFUSED_TOKEN).is_some(),
         is_cut_off: member.tags.get(CUT_OFF).is_some(),
-        clock_offset_s: member.tags.get(CLOCK_OFFSET).and_then(|tag| tag.parse().ok()).unwrap_or(0),
+        clock_offset_s: member
+            .tags
+            .get(CLOCK_OFFSET)
+            .and_then(|tag| tag.parse().ok())
+            .unwrap_or(0),
         is_server: server_address(member).is_some(),
         is_of_other_cluster: !own_cluster.is_nil()
-            && ClusterTag::of(member).cluster().is_some_and(|of| of.id != own_cluster),
-        expected_servers: member.tags.get("expect").and_then(|number| number.parse().ok()),
+            && ClusterTag::of(member)
+                .cluster()
+                .is_some_and(|of| of.id != own_cluster),
+        expected_servers: member
+            .tags
+            .get("expect")
+            .and_then(|number| number.parse().ok()),
     };
     let members = pool.members_in(&server.profile.datacenter);
-    let running =
-        members.iter().filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
-    running.filter(|member| !is_consul(member)).map(agent).collect()
+    let running = members
+        .iter()
+        .filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
+    running
+        .filter(|member| !is_consul(member))
+        .map(agent)
+        .collect()
 }
 
 fn consul(server: &Server) -> ConsulFacts {
-    let Some(pool) = &server.profile.calls.lan else { return ConsulFacts::default() };
+    let Some(pool) = &server.profile.calls.lan else {
+        return ConsulFacts::default();
+    };
     let watch = pool.watch();
     let members = watch.borrow();
-    let (census, servers) =
-        (Census::of(&members, &server.profile.datacenter), mode::servers(&members));
+    let (census, servers) = (
+        Census::of(&members, &server.profile.datacenter),
+        mode::servers(&members),
+    );
     let others = OtherServers::of(&members, &server.profile.datacenter, pool.name());
     let with_setting = |is_set: bool| {
-        let found = servers.iter().filter(|own| own.alive && own.serves_consul_agents == is_set);
+        let found = servers
+            .iter()
+            .filter(|own| own.alive && own.serves_consul_agents == is_set);
         found.map(|own| own.name.clone()).collect_set()
     };
-    let running =
-        members.values().filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
+    let running = members
+        .values()
+        .filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
     let named_by = |tag: &str| {
         let lists = running.clone().filter_map(|member| member.tags.get(tag));
         lists.flat_map(str::lines).map(str::to_owned).collect_set()
@@ -216,11 +247,19 @@ fn disk_fault(health: DiskHealth) -> Option<DiskFault> {
 
 fn federation(server: &Server) -> FederationFacts {
     let probes = lock(&server.profile.calls.diagnosis.probes).clone();
-    let other = |name: String| OtherDatacenter { probe: probes.get(&name).copied(), name };
+    let other = |name: String| OtherDatacenter {
+        probe: probes.get(&name).copied(),
+        name,
+    };
     let conflicts = server.profile.calls.name_conflicts().into_iter();
     FederationFacts {
-        others: probes::other_datacenters(server).into_iter().map(other).collect(),
-        shared_names: conflicts.map(|name| (name.datacenter.clone(), name.to_string())).collect(),
+        others: probes::other_datacenters(server)
+            .into_iter()
+            .map(other)
+            .collect(),
+        shared_names: conflicts
+            .map(|name| (name.datacenter.clone(), name.to_string()))
+            .collect(),
         is_primary_disputed: copies::status::is_primary_disputed(server),
         copies: copies::status::states(server),
         awaited_by_ca: mesh::upkeep::awaited_datacenters(server),

@@ -47,7 +47,10 @@ pub(super) async fn answer(
         return Ok(answer.clone());
     }
     let work = move || {
-        let viewer = Viewer { rights: &rights, audience };
+        let viewer = Viewer {
+            rights: &rights,
+            audience,
+        };
         let diagnosis = diagnose(&round.facts, &round.history, viewer);
         let answer = Bytes::from(serde_json::to_vec(&diagnosis).unwrap_or_default());
         let mut answers = lock(&round.answers);
@@ -56,7 +59,9 @@ pub(super) async fn answer(
         }
         answer
     };
-    spawn_blocking(work).await.map_err(|_| ClusterError::Stopping)
+    spawn_blocking(work)
+        .await
+        .map_err(|_| ClusterError::Stopping)
 }
 
 async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
@@ -67,19 +72,39 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let (began, basis) = (Instant::now(), basis(server));
     let before = server.shared.role().term;
     let mut leader = gather::of_leader(server, memory.was_leaderless).await;
-    let terms = Terms { before, after: server.shared.role().term };
+    let terms = Terms {
+        before,
+        after: server.shared.role().term,
+    };
     memory.handover.complete(&mut leader, terms, wall_ms());
     let was_leaderless = leader.absence.is_some();
-    let (server, mut checks, mut history) =
-        (server.clone(), memory.checks.clone(), memory.history.clone());
+    let (server, mut checks, mut history) = (
+        server.clone(),
+        memory.checks.clone(),
+        memory.history.clone(),
+    );
     let work = move || {
         let facts = gather::facts(&server, leader, &mut checks);
         Arc::make_mut(&mut history).observe(&facts);
-        shared(&server).whole.store(Some(diagnose(&facts, &history, Viewer::unlimited()).into()));
+        shared(&server)
+            .whole
+            .store(Some(diagnose(&facts, &history, Viewer::unlimited()).into()));
         let (made_at, took) = (Instant::now(), began.elapsed());
-        (Round { made_at, took, basis, facts, history, answers: Mutex::default() }, checks)
+        (
+            Round {
+                made_at,
+                took,
+                basis,
+                facts,
+                history,
+                answers: Mutex::default(),
+            },
+            checks,
+        )
     };
-    let (round, checks) = spawn_blocking(work).await.map_err(|_| ClusterError::Stopping)?;
+    let (round, checks) = spawn_blocking(work)
+        .await
+        .map_err(|_| ClusterError::Stopping)?;
     let round = Arc::new(round);
     *memory = Memory {
         round: Some(round.clone()),
@@ -107,7 +132,12 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
             sleep(ROUND_AGE_MAX).await;
             // Its view would keep deleted rows in memory.
             drop(
-                shared(server).memory.lock().await.round.take_if(|round| !is_fresh(round, server)),
+                shared(server)
+                    .memory
+                    .lock()
+                    .await
+                    .round
+                    .take_if(|round| !is_fresh(round, server)),
             );
             drop(timeout(IDLE_INTERVAL - ROUND_AGE_MAX, leader_changes.changed()).await);
         }
@@ -122,9 +152,16 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
         value: count_as_f64(count),
     };
     let mut gauges = vec![gauge("unchecked", "unknown", diagnosis.unchecked.len())];
-    for kind in ProblemKind::ALL.iter().filter(|kind| **kind != ProblemKind::NoServers) {
+    for kind in ProblemKind::ALL
+        .iter()
+        .filter(|kind| **kind != ProblemKind::NoServers)
+    {
         for severity in [Severity::Critical, Severity::Warning] {
-            gauges.push(gauge(kind.name(), severity.name(), diagnosis.count(*kind, severity)));
+            gauges.push(gauge(
+                kind.name(),
+                severity.name(),
+                diagnosis.count(*kind, severity),
+            ));
         }
     }
     gauges
@@ -140,7 +177,12 @@ fn is_fresh(round: &Round, server: &Server) -> bool {
 fn basis(server: &Server) -> Basis {
     let (role, view) = (server.shared.role(), server.view());
     let (catalog_index, mode) = (view.catalog_index(), view.mode());
-    Basis { leader: role.leader, is_caught_up: role.caught_up, catalog_index, mode }
+    Basis {
+        leader: role.leader,
+        is_caught_up: role.caught_up,
+        catalog_index,
+        mode,
+    }
 }
 
 fn shared(server: &Server) -> &DiagnosisState {

@@ -22,7 +22,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs until it is dropped. It sleeps while there is no other datacenter.
 pub(super) async fn run(server: &Server) {
-    let Some((pool, _)) = &server.profile.calls.wan else { return };
+    let Some((pool, _)) = &server.profile.calls.wan else {
+        return;
+    };
     let mut members = pool.watch();
     loop {
         members.mark_unchanged();
@@ -41,16 +43,22 @@ pub(super) async fn run(server: &Server) {
 
 /// Those with a server that has not left.
 pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
-    let Some((pool, _)) = &server.profile.calls.wan else { return BTreeSet::new() };
+    let Some((pool, _)) = &server.profile.calls.wan else {
+        return BTreeSet::new();
+    };
     let members = pool.members_outside(&server.profile.datacenter);
-    members.iter().filter_map(|member| member.tags.get("dc").map(str::to_owned)).collect_set()
+    members
+        .iter()
+        .filter_map(|member| member.tags.get("dc").map(str::to_owned))
+        .collect_set()
 }
 
 async fn probe(server: &Server, name: String) {
     let asked_at_ms = wall_ms();
     let report = async {
         let link = copies::link(server, &name).await?;
-        link.call(ServerCall::Report(String::new()), Caller::Anonymous).await
+        link.call(ServerCall::Report(String::new()), Caller::Anonymous)
+            .await
     };
     let outcome = match timeout(PROBE_INTERVAL, Box::pin(report)).await {
         Ok(Ok(CallOutcome::Report(report))) if !report.has_leader => ProbeOutcome::NoLeader,
@@ -60,5 +68,11 @@ async fn probe(server: &Server, name: String) {
         }
         Ok(Err(_)) | Err(_) => ProbeOutcome::Silent,
     };
-    lock(&server.profile.calls.diagnosis.probes).insert(name, Probe { asked_at_ms, outcome });
+    lock(&server.profile.calls.diagnosis.probes).insert(
+        name,
+        Probe {
+            asked_at_ms,
+            outcome,
+        },
+    );
 }

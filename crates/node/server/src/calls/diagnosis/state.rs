@@ -37,7 +37,10 @@ pub struct DiagnosisState {
 
 impl DiagnosisState {
     pub fn new(own_certificate_end: CertificateEnd) -> DiagnosisState {
-        DiagnosisState { own_certificate_end: Some(own_certificate_end), ..Default::default() }
+        DiagnosisState {
+            own_certificate_end: Some(own_certificate_end),
+            ..Default::default()
+        }
     }
 }
 

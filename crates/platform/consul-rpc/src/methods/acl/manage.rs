@@ -43,11 +43,35 @@ macro_rules! noun {
     };
 }
 
-noun!(Token.accessor_id, "/v1/acl/token", "/v1/acl/tokens", "Tokens", Reply::of);
-noun!(Policy.id, "/v1/acl/policy", "/v1/acl/policies", "Policies", Reply::of);
+noun!(
+    Token.accessor_id,
+    "/v1/acl/token",
+    "/v1/acl/tokens",
+    "Tokens",
+    Reply::of
+);
+noun!(
+    Policy.id,
+    "/v1/acl/policy",
+    "/v1/acl/policies",
+    "Policies",
+    Reply::of
+);
 noun!(Role.id, "/v1/acl/role", "/v1/acl/roles", "Roles", Reply::of);
-noun!(AuthMethod.name, "/v1/acl/auth-method", "/v1/acl/auth-methods", "AuthMethods", done);
-noun!(BindingRule.id, "/v1/acl/binding-rule", "/v1/acl/binding-rules", "BindingRules", done);
+noun!(
+    AuthMethod.name,
+    "/v1/acl/auth-method",
+    "/v1/acl/auth-methods",
+    "AuthMethods",
+    done
+);
+noun!(
+    BindingRule.id,
+    "/v1/acl/binding-rule",
+    "/v1/acl/binding-rules",
+    "BindingRules",
+    done
+);
 
 fn done(_id: &str) -> Result<Reply, RpcError> {
     Reply::of(&true)
@@ -121,12 +145,22 @@ pub(super) struct SentRow<N> {
 
 /// A row without an id is created.
 pub(super) async fn set<N: Noun>(context: Context, sent: SentRow<N>) -> Result<Reply, RpcError> {
-    put(RouteRequest::new(&context, Method::PUT, N::PATH).name(sent.row.id()), &sent.row).await
+    put(
+        RouteRequest::new(&context, Method::PUT, N::PATH).name(sent.row.id()),
+        &sent.row,
+    )
+    .await
 }
 
 pub(super) async fn set_token(context: Context, sent: SentRow<Token>) -> Result<Reply, RpcError> {
     match sent.is_new {
-        true => put(RouteRequest::new(&context, Method::PUT, Token::PATH), &sent.row).await,
+        true => {
+            put(
+                RouteRequest::new(&context, Method::PUT, Token::PATH),
+                &sent.row,
+            )
+            .await
+        }
         false => set(context, sent).await,
     }
 }
@@ -145,13 +179,18 @@ async fn put<N: Noun>(request: RouteRequest<'_>, row: &N) -> Result<Reply, RpcEr
 fn row_of<N: Noun>(response: &RouteResponse) -> Result<N, RpcError> {
     response.check()?;
     decode(&response.reply.body, Unknown::Ignore).map_err(|why| {
-        RpcError::failed(format!("cannot read the response of this server's API: {why}"))
+        RpcError::failed(format!(
+            "cannot read the response of this server's API: {why}"
+        ))
     })
 }
 
 /// As on a server of Consul 1.8, deleting a row that does not exist succeeds.
 pub(super) async fn delete<N: Noun>(context: Context, row: RowName) -> Result<Reply, RpcError> {
-    let response = RouteRequest::new(&context, Method::DELETE, N::PATH).name(&row.id).send().await;
+    let response = RouteRequest::new(&context, Method::DELETE, N::PATH)
+        .name(&row.id)
+        .send()
+        .await;
     if response.status() != StatusCode::NOT_FOUND {
         response.check()?;
     }

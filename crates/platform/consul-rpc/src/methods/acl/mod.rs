@@ -44,7 +44,11 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "ACL.BindingRuleRead", manage::read::<BindingRule>),
     method!(LongRead, "ACL.BindingRuleList", manage::list::<BindingRule>),
     method!(Write, "ACL.BindingRuleSet", manage::set::<BindingRule>),
-    method!(Write, "ACL.BindingRuleDelete", manage::delete::<BindingRule>),
+    method!(
+        Write,
+        "ACL.BindingRuleDelete",
+        manage::delete::<BindingRule>
+    ),
     method!(Write, "ACL.BootstrapTokens", bootstrap),
     method!(Write, "ACL.Login", login),
     method!(Write, "ACL.Logout", logout),
@@ -60,7 +64,11 @@ struct TokenSecret {
 
 async fn rules_of_token(context: Context, token: TokenSecret) -> Result<Reply, RpcError> {
     let caller = token.secret.expose().into();
-    let rights = context.api.cluster.rights(caller, Consistency::Default).await?;
+    let rights = context
+        .api
+        .cluster
+        .rights(caller, Consistency::Default)
+        .await?;
     legacy_rules::reply(&rights, context.home.config.security.acl_token_ttl)
 }
 
@@ -69,9 +77,9 @@ async fn bootstrap(context: Context, sent: Bootstrap) -> Result<Reply, RpcError>
     let response = request.send().await;
     match response.json::<Token>() {
         // The agent puts these words before the refusal itself.
-        Err(RpcError::Failed(why)) if response.status() == StatusCode::FORBIDDEN => {
-            Err(RpcError::failed(why.trim_start_matches(&format!("{PERMISSION_DENIED}: "))))
-        }
+        Err(RpcError::Failed(why)) if response.status() == StatusCode::FORBIDDEN => Err(
+            RpcError::failed(why.trim_start_matches(&format!("{PERMISSION_DENIED}: "))),
+        ),
         token => Reply::of(&token?),
     }
 }
@@ -91,7 +99,10 @@ async fn logout(context: Context, (): ()) -> Result<Reply, RpcError> {
     if context.caller.is_anonymous() {
         return Err(Denial::UnknownToken.into());
     }
-    RouteRequest::new(&context, Verb::POST, "/v1/acl/logout").send().await.check()?;
+    RouteRequest::new(&context, Verb::POST, "/v1/acl/logout")
+        .send()
+        .await
+        .check()?;
     Reply::of(&true)
 }
 
@@ -111,6 +122,8 @@ struct ReplicationStatus {
 }
 
 async fn replication(context: Context, (): ()) -> Result<Reply, RpcError> {
-    let response = RouteRequest::new(&context, Verb::GET, "/v1/acl/replication").send().await;
+    let response = RouteRequest::new(&context, Verb::GET, "/v1/acl/replication")
+        .send()
+        .await;
     Reply::of(&response.json::<ReplicationStatus>()?)
 }

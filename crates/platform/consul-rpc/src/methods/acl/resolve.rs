@@ -72,14 +72,33 @@ pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, Rp
             None => (None, tribune_http_api::meta::Meta::unread().into()),
         },
     };
-    let redacted = token.as_ref().is_some_and(|token| token.secret_id.expose() == HIDDEN);
-    Reply::with_meta(meta, &TokenReply { token, redacted, source_datacenter: datacenter })
+    let redacted = token
+        .as_ref()
+        .is_some_and(|token| token.secret_id.expose() == HIDDEN);
+    Reply::with_meta(
+        meta,
+        &TokenReply {
+            token,
+            redacted,
+            source_datacenter: datacenter,
+        },
+    )
 }
 
 async fn by_accessor(context: &Context, id: &str) -> Result<(Option<Token>, QueryMeta), RpcError> {
-    let response = RouteRequest::get(context, "/v1/acl/token").name(id).send().await;
+    let response = RouteRequest::get(context, "/v1/acl/token")
+        .name(id)
+        .send()
+        .await;
     let is_missing = response.reply.cause == Some(ErrorCause::MissingToken);
-    Ok((if is_missing { None } else { Some(response.json()?) }, response.meta()))
+    Ok((
+        if is_missing {
+            None
+        } else {
+            Some(response.json()?)
+        },
+        response.meta(),
+    ))
 }
 
 /// The token with the secret of `holder`. An agent asks for the anonymous one as `anonymous`.
@@ -105,9 +124,9 @@ async fn own_token(
         found = api.read(query::acl(AclQuery::OwnToken), &options).await;
     }
     match found {
-        Ok(rows) => {
-            Ok(rows.first().map(|row| (row.clone(), api.meta(rows.shared(), &options).into())))
-        }
+        Ok(rows) => Ok(rows
+            .first()
+            .map(|row| (row.clone(), api.meta(rows.shared(), &options).into()))),
         Err(error) if is_unknown(&error) => Ok(None),
         Err(error) => Err(error.into()),
     }
@@ -118,10 +137,17 @@ async fn token_for_agent(
     row: &AclRow,
     secret: Credential,
 ) -> Result<Token, RpcError> {
-    let rights = context.api.cluster.rights(Caller::Token(secret), Consistency::Stale).await?;
+    let rights = context
+        .api
+        .cluster
+        .rights(Caller::Token(secret), Consistency::Stale)
+        .await?;
     let id = merged_id(&rights);
     Ok(Token {
-        policies: vec![Link { name: id.clone(), id }],
+        policies: vec![Link {
+            name: id.clone(),
+            id,
+        }],
         roles: Vec::new(),
         service_identities: Vec::new(),
         node_identities: Vec::new(),
@@ -160,13 +186,20 @@ struct PoliciesReply {
 pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<Reply, RpcError> {
     let (token, meta) = caller_token(&context, &ids).await?;
     let merged: Vec<_> = ids.extract_if(.., |id| id.starts_with(MERGED)).collect();
-    let rights = context.home.cluster.rights(context.caller.clone(), Consistency::Stale).await?;
+    let rights = context
+        .home
+        .cluster
+        .rights(context.caller.clone(), Consistency::Stale)
+        .await?;
     // The rules have changed since the agent read the token, so it must read that again.
     if merged.iter().any(|id| *id != merged_id(&rights)) {
         return Err(RpcError::Denied);
     }
     let mut own = linked_ids(&token, AclKind::Policy).collect_set();
-    for id in linked_ids(&token, AclKind::Role).filter(|_| !ids.is_empty()).collect::<Vec<_>>() {
+    for id in linked_ids(&token, AclKind::Role)
+        .filter(|_| !ids.is_empty())
+        .collect::<Vec<_>>()
+    {
         if let Some(role) = stored_row(&context, AclKind::Role, id).await? {
             own.extend(linked_ids(&role, AclKind::Policy));
         }
@@ -174,7 +207,10 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
     let mut rows = own_rows(&context, AclKind::Policy, ids, own).await?;
     let encode = async move {
         rows.extend(merged.into_iter().map(|id| merged_policy(id, &rights)));
-        let policies = rows.into_iter().map(policy_for_agent).collect::<Result<_, _>>()?;
+        let policies = rows
+            .into_iter()
+            .map(policy_for_agent)
+            .collect::<Result<_, _>>()?;
         Reply::with_meta(meta, &PoliciesReply { policies })
     };
     // A policy may have thousands of rules.
@@ -185,7 +221,10 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
 fn policy_for_agent(mut row: AclRow) -> Result<Policy, RpcError> {
     if let Details::Policy(policy) = &mut row.details {
         policy.text = to_hcl(&policy.rules);
-        policy.datacenters.iter_mut().for_each(|name| name.make_ascii_lowercase());
+        policy
+            .datacenters
+            .iter_mut()
+            .for_each(|name| name.make_ascii_lowercase());
     }
     in_api_form(&row)
 }
@@ -196,10 +235,14 @@ async fn caller_token(
     ids: &BTreeSet<String>,
 ) -> Result<(AclRow, QueryMeta), RpcError> {
     if ids.len() > IDS_MAX {
-        return Err(RpcError::failed(format!("a token has more than {IDS_MAX} roles or policies")));
+        return Err(RpcError::failed(format!(
+            "a token has more than {IDS_MAX} roles or policies"
+        )));
     }
     let holder = context.caller.or(&"anonymous".into());
-    Ok(own_token(context, &context.home, holder).await?.ok_or(Denial::UnknownToken)?)
+    Ok(own_token(context, &context.home, holder)
+        .await?
+        .ok_or(Denial::UnknownToken)?)
 }
 
 fn linked_ids(row: &AclRow, wanted: AclKind) -> impl Iterator<Item = String> {
@@ -235,8 +278,16 @@ async fn stored_row(
     id: String,
 ) -> Result<Option<AclRow>, RpcError> {
     let consistency = context.options.consistency();
-    let read = Read { consistency, source: Source::Agent, ..Read::of(&Caller::Server) };
-    let rows = context.home.cluster.read(query::acl(AclQuery::Get(kind, id)), read).await?;
+    let read = Read {
+        consistency,
+        source: Source::Agent,
+        ..Read::of(&Caller::Server)
+    };
+    let rows = context
+        .home
+        .cluster
+        .read(query::acl(AclQuery::Get(kind, id)), read)
+        .await?;
     Ok(rows.first().cloned())
 }
 
@@ -246,24 +297,44 @@ fn merged_id(rights: &Rights) -> String {
 }
 
 fn merged_policy(id: String, rights: &Rights) -> AclRow {
-    let policies = rights.rules().map(|token| token.policies.as_slice()).unwrap_or_default();
+    let policies = rights
+        .rules()
+        .map(|token| token.policies.as_slice())
+        .unwrap_or_default();
     let mut merged = SortedMap::new();
     for rule in policies.iter().flat_map(|policy| policy.rules.iter()) {
         // In this order, a rule for intentions follows that of its service.
         let is_intention = rule.resource == Resource::Intention;
-        let block = if is_intention { Resource::Service } else { rule.resource };
-        let known = merged.entry((block, &rule.name, rule.is_prefix, is_intention)).or_insert(rule);
+        let block = if is_intention {
+            Resource::Service
+        } else {
+            rule.resource
+        };
+        let known = merged
+            .entry((block, &rule.name, rule.is_prefix, is_intention))
+            .or_insert(rule);
         if rule.access > known.access {
             *known = rule;
         }
     }
     let rules = merged.into_values().cloned().collect();
-    let policy = PolicyDetails { text: String::new(), rules, datacenters: Vec::new() };
-    AclRow { name: id.clone(), ..AclRow::new(&id, Details::Policy(policy)) }
+    let policy = PolicyDetails {
+        text: String::new(),
+        rules,
+        datacenters: Vec::new(),
+    };
+    AclRow {
+        name: id.clone(),
+        ..AclRow::new(&id, Details::Policy(policy))
+    }
 }
 
 fn in_api_form<T: Default + DeserializeOwned>(row: &AclRow) -> Result<T, RpcError> {
     from_value(row.into(), Unknown::Ignore).map_err(|error| {
-        RpcError::failed(format!("cannot convert the {} {}: {error}", row.kind().noun(), row.id))
+        RpcError::failed(format!(
+            "cannot convert the {} {}: {error}",
+            row.kind().noun(),
+            row.id
+        ))
     })
 }

@@ -41,7 +41,11 @@ async fn sign(context: Context, arguments: SignArguments) -> Result<Reply, RpcEr
     Reply::of(&SignedReply {
         issued_cert,
         built_in_cas: IndexedRoots { meta, roots },
-        configured_cas: context.home.long_work.run(async move { tls.configured_cas() }).await?,
+        configured_cas: context
+            .home
+            .long_work
+            .run(async move { tls.configured_cas() })
+            .await?,
         verify_server_hostname: context.home.config.rpc_tls.verify_server_hostname,
     })
 }

@@ -42,15 +42,26 @@ async fn register(context: Context, request: CatalogRegistration) -> Result<Repl
     let has_own_id = |member: Member| member.tags.get("id") == Some(&request.id);
     if own_member(&context, &request.node).is_some_and(has_own_id) {
         let command = agent_registration(request, &api.config.node.datacenter)?;
-        let write = Write { source: Source::Agent, ..context.write() };
+        let write = Write {
+            source: Source::Agent,
+            ..context.write()
+        };
         return propose(&context, CatalogCommand::Register(Box::new(command)), write).await;
     }
     let audit = Audit::begin(&context).await?;
     audit.notes.name("node", &request.node);
-    request.service.iter().for_each(|service| audit.notes.name("service", &service.service));
+    request
+        .service
+        .iter()
+        .for_each(|service| audit.notes.name("service", &service.service));
     let write = async {
         let command = checked_registration(api, &context.caller, request).await?;
-        propose(&context, CatalogCommand::Register(Box::new(command)), context.write()).await
+        propose(
+            &context,
+            CatalogCommand::Register(Box::new(command)),
+            context.write(),
+        )
+        .await
     };
     audit.run(write).await
 }
@@ -59,7 +70,13 @@ async fn deregister(context: Context, request: CatalogDeregistration) -> Result<
     // Anti-entropy removes services and checks, but never its node.
     let removes_node = request.service_id.is_empty() && request.check_id.is_empty();
     let (audit, options) = if !removes_node && own_member(&context, &request.node).is_some() {
-        (Audit::default(), Write { source: Source::Agent, ..context.write() })
+        (
+            Audit::default(),
+            Write {
+                source: Source::Agent,
+                ..context.write()
+            },
+        )
     } else {
         (Audit::begin(&context).await?, context.write_of_keys())
     };
@@ -67,7 +84,12 @@ async fn deregister(context: Context, request: CatalogDeregistration) -> Result<
     audit.notes.name("service", &request.service_id);
     audit.notes.name("check", &request.check_id);
     let write = async {
-        propose(&context, CatalogCommand::Deregister(deregistration(request)?), options).await
+        propose(
+            &context,
+            CatalogCommand::Deregister(deregistration(request)?),
+            options,
+        )
+        .await
     };
     audit.run(write).await
 }
@@ -77,7 +99,12 @@ async fn propose(
     command: CatalogCommand,
     write: Write,
 ) -> Result<Reply, RpcError> {
-    match context.api.cluster.propose(Command::Catalog(command), write).await? {
+    match context
+        .api
+        .cluster
+        .propose(Command::Catalog(command), write)
+        .await?
+    {
         Outcome::Refused(why) => Err(why.into()),
         _ => Ok(Reply::empty()),
     }
@@ -108,7 +135,11 @@ async fn nodes(context: Context, request: CatalogRequest) -> Result<Reply, RpcEr
 }
 
 async fn services_with_tags(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    request.answer(&context, query::services(), &SERVICE_NODE, |tags| field("Services", tags)).await
+    request
+        .answer(&context, query::services(), &SERVICE_NODE, |tags| {
+            field("Services", tags)
+        })
+        .await
 }
 
 /// Gateways watch this.
@@ -120,7 +151,12 @@ async fn service_names(context: Context, request: CatalogRequest) -> Result<Repl
     }
     request
         .answer(&context, query::services(), &SERVICE_NODE, |tags| {
-            list_field("Services", tags.keys().map(|name| NamedService { name: name.as_str() }))
+            list_field(
+                "Services",
+                tags.keys().map(|name| NamedService {
+                    name: name.as_str(),
+                }),
+            )
         })
         .await
 }
@@ -132,7 +168,10 @@ async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, R
     let wanted = query::instances(request.service_read()?);
     request
         .answer(&context, wanted, &SERVICE_NODE, |rows| {
-            list_field("ServiceNodes", rows.iter().map(|row| service_node(&row.node, &row.service)))
+            list_field(
+                "ServiceNodes",
+                rows.iter().map(|row| service_node(&row.node, &row.service)),
+            )
         })
         .await
 }
@@ -169,7 +208,10 @@ async fn services_by_id(context: Context, request: CatalogRequest) -> Result<Rep
 /// Anti-entropy compares this with the agent's own services. An old agent would take a virtual
 /// address for a difference, and register its proxies again at each full sync.
 async fn services_of_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    let (wanted, is_old_agent) = (query::node(request.node_name()?), request.is_from_old_agent());
+    let (wanted, is_old_agent) = (
+        query::node(request.node_name()?),
+        request.is_from_old_agent(),
+    );
     let Some(found) = request.read(&context, wanted, &NODE_SERVICE).await? else {
         return without_rows(&context).await;
     };

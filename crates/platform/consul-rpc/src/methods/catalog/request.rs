@@ -98,7 +98,12 @@ impl CatalogRequest {
             (true, true) => limit_tags(self.service_tags.clone())?,
         };
         let service = self.service_name.as_str().into();
-        Ok(ServiceRead { service, tags, passing: false, connect: self.connect })
+        Ok(ServiceRead {
+            service,
+            tags,
+            passing: false,
+            connect: self.connect,
+        })
     }
 
     /// Reads `rows` with the filters and the order of the request, and replies with them. `model`
@@ -131,7 +136,18 @@ impl CatalogRequest {
             options.read.source = Source::Agent;
         }
         let query = self.into_query(context, rows.query, model)?;
-        Ok(Some(context.api.read(TypedQuery { query, rows: rows.rows }, &options).await?))
+        Ok(Some(
+            context
+                .api
+                .read(
+                    TypedQuery {
+                        query,
+                        rows: rows.rows,
+                    },
+                    &options,
+                )
+                .await?,
+        ))
     }
 
     /// Drops all else, so that a blocking call does not keep it.
@@ -141,7 +157,9 @@ impl CatalogRequest {
         what: Catalog,
         model: &'static Model,
     ) -> Result<Query, RpcError> {
-        let QuerySource { datacenter, node, .. } = self.source;
+        let QuerySource {
+            datacenter, node, ..
+        } = self.source;
         let is_here = is_same_datacenter(&datacenter, &context.api.config.node.datacenter);
         Ok(Query::Catalog(CatalogQuery {
             what,

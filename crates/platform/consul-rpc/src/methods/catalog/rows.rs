@@ -19,7 +19,11 @@ pub(crate) fn service(row: &ServiceRow) -> NodeService {
         settings.extend(upstreams.iter_mut().map(|upstream| &mut upstream.config));
     }
     if let Some(extensions) = &mut proxy.envoy_extensions {
-        settings.extend(extensions.iter_mut().map(|extension| &mut extension.arguments));
+        settings.extend(
+            extensions
+                .iter_mut()
+                .map(|extension| &mut extension.arguments),
+        );
     }
     settings.into_iter().flatten().for_each(numbers_as_floats);
     service
@@ -29,7 +33,11 @@ pub(crate) fn instance(instance: &Instance) -> CheckServiceNode {
     CheckServiceNode {
         node: instance.node.as_ref().into(),
         service: service(&instance.service),
-        checks: instance.checks.iter().map(|row| row.as_ref().into()).collect(),
+        checks: instance
+            .checks
+            .iter()
+            .map(|row| row.as_ref().into())
+            .collect(),
     }
 }
 

@@ -42,11 +42,14 @@ struct ReadArguments {
 async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
     let ReadArguments { kind, name } = arguments;
     check_kind(&kind)?;
-    let rows = context.read(query::entries(EntryQuery::Get { kind, name })).await?;
+    let rows = context
+        .read(query::entries(EntryQuery::Get { kind, name }))
+        .await?;
     let encode = |rows: &Vec<Arc<EntryRow>>| {
         let mut out = Vec::new();
         msgpack::append(&mut out, rows.first().map_or("", |row| &row.kind))?;
-        rows.iter().try_for_each(|row| append_entry(&mut out, row))?;
+        rows.iter()
+            .try_for_each(|row| append_entry(&mut out, row))?;
         Ok(out.into())
     };
     let entry = context.shared_fields(&rows, "", encode).await?;
@@ -63,14 +66,19 @@ async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcEr
         let why = format!("filtering not supported for config entry kind={kind}");
         return Err(RpcError::failed(why));
     }
-    let rows = context.read(query::entries(EntryQuery::List(kind.clone()))).await?;
+    let rows = context
+        .read(query::entries(EntryQuery::List(kind.clone())))
+        .await?;
     let (count, fields) = if let Some(filter) = filter {
         let matches = matching_defaults(filter, &rows)?;
         (matches.len(), encode_list(&kind, &matches)?)
     } else {
         let listed = kind.clone();
         let encode = move |rows: &Vec<Arc<EntryRow>>| Ok(encode_list(&listed, rows)?);
-        (rows.len(), context.shared_fields(&rows, &kind, encode).await?)
+        (
+            rows.len(),
+            context.shared_fields(&rows, &kind, encode).await?,
+        )
     };
     let mut before = Vec::new();
     msgpack::append(&mut before, &count)?;
@@ -81,10 +89,13 @@ async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcEr
 fn encode_list(kind: &str, rows: &[Arc<EntryRow>]) -> Result<Bytes, CodecError> {
     let mut out = Vec::new();
     rmp::encode::write_map_len(&mut out, 2).map_err(CodecError::invalid)?;
-    ["Kind", kind, "Entries"].iter().try_for_each(|text| msgpack::append(&mut out, text))?;
+    ["Kind", kind, "Entries"]
+        .iter()
+        .try_for_each(|text| msgpack::append(&mut out, text))?;
     let count = u32::try_from(rows.len()).map_err(CodecError::invalid)?;
     rmp::encode::write_array_len(&mut out, count).map_err(CodecError::invalid)?;
-    rows.iter().try_for_each(|row| append_entry(&mut out, row))?;
+    rows.iter()
+        .try_for_each(|row| append_entry(&mut out, row))?;
     Ok(out.into())
 }
 
@@ -92,9 +103,18 @@ fn append_entry(out: &mut Vec<u8>, row: &EntryRow) -> Result<(), CodecError> {
     if row.kind != InlineCertificate::KIND {
         return put_entry(out, row).map_err(CodecError::invalid);
     }
-    let public = InlineCertificate { private_key: String::new(), ..read_row(row) };
-    put_entry(out, &EntryRow { json: Entry::from(public).to_row().json, ..row.clone() })
-        .map_err(CodecError::invalid)
+    let public = InlineCertificate {
+        private_key: String::new(),
+        ..read_row(row)
+    };
+    put_entry(
+        out,
+        &EntryRow {
+            json: Entry::from(public).to_row().json,
+            ..row.clone()
+        },
+    )
+    .map_err(CodecError::invalid)
 }
 
 /// An agent cannot decode a list of several kinds, so the empty kind is refused too.
@@ -102,7 +122,9 @@ fn check_kind(name: &str) -> Result<(), RpcError> {
     if Entry::KINDS.contains(&name) && !kind::OWN.contains(&name) {
         return Ok(());
     }
-    Err(RpcError::failed(DecodeError::UnknownKind(format!("{name:.64}")).to_string()))
+    Err(RpcError::failed(
+        DecodeError::UnknownKind(format!("{name:.64}")).to_string(),
+    ))
 }
 
 async fn apply(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
@@ -123,11 +145,18 @@ async fn delete(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
     }
     let sent = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
     let request = RouteRequest::new(&context, HttpMethod::DELETE, "/v1/config/");
-    let (request, cas) = (request.name(sent.entry.kind()).name(sent.entry.name()), sent.condition);
+    let (request, cas) = (
+        request.name(sent.entry.kind()).name(sent.entry.name()),
+        sent.condition,
+    );
     drop(sent);
     let response = send(request, cas).await;
     // The response is a boolean only with a condition.
-    let deleted = if cas.is_some() { response.json()? } else { response.check().map(|()| true)? };
+    let deleted = if cas.is_some() {
+        response.json()?
+    } else {
+        response.check().map(|()| true)?
+    };
     Reply::of(&Deletion { deleted })
 }
 

@@ -59,33 +59,53 @@ pub(super) async fn resolve(
 ) -> Result<Reply, RpcError> {
     let ResolveArguments { name, upstreams } = arguments;
     if upstreams.len() > UPSTREAMS_MAX {
-        return Err(RpcError::failed(format!("{name:?} has more than {UPSTREAMS_MAX} upstreams")));
+        return Err(RpcError::failed(format!(
+            "{name:?} has more than {UPSTREAMS_MAX} upstreams"
+        )));
     }
     // An error would fail the whole registration, so an unreadable upstream only gets no defaults.
     let rights = context.rights().await?;
     let mut upstreams = Vec::from_iter(upstreams.into_iter().map(|upstream| upstream.name));
     upstreams.retain(|upstream| rights.allows(Resource::Service.read(upstream)));
     let chains = upstreams.iter().chain([&name]).cloned().collect();
-    let which = EntryQuery::Related { chains, destinations: Vec::new() };
+    let which = EntryQuery::Related {
+        chains,
+        destinations: Vec::new(),
+    };
     let rows = context.read(query::entries(which)).await?;
     let variant = format!("{name:?} {upstreams:?}");
     let encode =
         move |rows: &Vec<Arc<EntryRow>>| Ok(msgpack::encode(&merge(name, upstreams, rows))?);
-    context.variant_reply(&rows, &variant, encode).await?.packed(&[])
+    context
+        .variant_reply(&rows, &variant, encode)
+        .await?
+        .packed(&[])
 }
 
 fn merge(name: String, upstreams: Vec<String>, rows: &[Arc<EntryRow>]) -> ServiceConfig {
-    let upstream = |destination_name| Upstream { destination_name, ..Upstream::default() };
+    let upstream = |destination_name| Upstream {
+        destination_name,
+        ..Upstream::default()
+    };
     let bare = ConnectProxy {
         destination_service_name: name,
         upstreams: Some(upstreams.into_iter().map(upstream).collect()),
         ..ConnectProxy::default()
     };
     let merged = with_defaults(&bare, &EntryTables::of(rows));
-    let upstreams = merged.upstreams.unwrap_or_default().into_iter().filter_map(|upstream| {
-        let config = as_agents_have_it(upstream.config?);
-        Some(UpstreamConfig { upstream: ServiceId { name: upstream.destination_name }, config })
-    });
+    let upstreams = merged
+        .upstreams
+        .unwrap_or_default()
+        .into_iter()
+        .filter_map(|upstream| {
+            let config = as_agents_have_it(upstream.config?);
+            Some(UpstreamConfig {
+                upstream: ServiceId {
+                    name: upstream.destination_name,
+                },
+                config,
+            })
+        });
     ServiceConfig {
         proxy_config: merged.config.map(as_agents_have_it),
         upstreams: upstreams.collect(),

@@ -28,14 +28,31 @@ const CONFIGURATION_ROUTE: &str = "/v1/connect/ca/configuration";
 async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
     // An agent with `auto_encrypt` watches the roots, with or without a mesh.
     if !context.api.config.security.signs_certificates {
-        context.api.mesh().require_enabled().map_err(HttpError::from)?;
+        context
+            .api
+            .mesh()
+            .require_enabled()
+            .map_err(HttpError::from)?;
     }
     let stored = StoredRoots::read(&context.api, context.read_options()).await?;
     let (own, meta, api) = (stored.own.share(), stored.meta.clone(), context.api.clone());
-    let ids = Vec::from_iter(stored.trust.roots.iter().map(|root| (&root.id, root.active)));
-    let variant = format!("{} {ids:?} {}", stored.cluster_id, stored.trust.chain.concat());
+    let ids = Vec::from_iter(
+        stored
+            .trust
+            .roots
+            .iter()
+            .map(|root| (&root.id, root.active)),
+    );
+    let variant = format!(
+        "{} {ids:?} {}",
+        stored.cluster_id,
+        stored.trust.chain.concat()
+    );
     let encode = move |_: &_| Ok(msgpack::encode(&for_agents(stored.shown(&api)))?);
-    Reply::with_encoded(meta.into(), &context.shared_fields(&own, &variant, encode).await?)
+    Reply::with_encoded(
+        meta.into(),
+        &context.shared_fields(&own, &variant, encode).await?,
+    )
 }
 
 /// The roots as they are now, whatever index the call has.
@@ -53,7 +70,10 @@ fn for_agents(mut roots: CaRoots) -> CaRoots {
         root.external_trust_domain.clone_from(&cluster_id);
         // An agent renews its leaves until this is the id of their issuer's key. In a secondary
         // datacenter, that is not the key of the root.
-        let issuer = root.intermediate_certs.as_ref().and_then(|chain| chain.last());
+        let issuer = root
+            .intermediate_certs
+            .as_ref()
+            .and_then(|chain| chain.last());
         if let Some(key_id) = issuer.and_then(|pem| tribune_pki::key_id(pem)) {
             root.signing_key_id = key_id;
         }
@@ -75,13 +95,18 @@ struct ConfigurationReply {
 }
 
 async fn configuration(context: Context, (): ()) -> Result<Reply, RpcError> {
-    let response = RouteRequest::new(&context, HttpMethod::GET, CONFIGURATION_ROUTE).send().await;
+    let response = RouteRequest::new(&context, HttpMethod::GET, CONFIGURATION_ROUTE)
+        .send()
+        .await;
     let mut configuration: CaConfiguration = response.json()?;
     if let Some(config) = &mut configuration.config {
         config.retain(|key, _| !is_same_field(key, "PrivateKey"));
     }
     let cluster_id = cluster_id(&current_roots(&context).await?.1);
-    Reply::of(&ConfigurationReply { cluster_id, configuration })
+    Reply::of(&ConfigurationReply {
+        cluster_id,
+        configuration,
+    })
 }
 
 #[derive(Default, Deserialize)]

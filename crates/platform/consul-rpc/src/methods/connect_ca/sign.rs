@@ -77,13 +77,17 @@ pub(in crate::methods) async fn agent_certificate(
 /// The only URI of a request, and its other names.
 fn requested(context: &Context, pem: &str) -> Result<(String, RequestedNames), RpcError> {
     if context.api.membership.is_remote {
-        return Err(RpcError::failed("a server signs only for its own datacenter"));
+        return Err(RpcError::failed(
+            "a server signs only for its own datacenter",
+        ));
     }
     let mut names =
         RequestedNames::parse_pem(pem).map_err(|why| RpcError::failed(why.to_string()))?;
     match names.uris.pop() {
         Some(uri) if names.uris.is_empty() => Ok((uri, names)),
-        _ => Err(RpcError::failed("the signing request must have exactly one URI")),
+        _ => Err(RpcError::failed(
+            "the signing request must have exactly one URI",
+        )),
     }
 }
 
@@ -92,7 +96,11 @@ async fn sign_for_service(
     identity: ServiceIdentity,
     names: RequestedNames,
 ) -> Result<IssuedCertificate, RpcError> {
-    let ServiceIdentity { trust_domain, datacenter, service } = identity;
+    let ServiceIdentity {
+        trust_domain,
+        datacenter,
+        service,
+    } = identity;
     let (_, roots) = current_roots(context).await?;
     let (own_domain, own_datacenter) = (roots.trust_domain, &context.api.config.node.datacenter);
     if trust_domain != own_domain || !is_same_datacenter(&datacenter, own_datacenter) {
@@ -102,7 +110,9 @@ async fn sign_for_service(
         )));
     }
     if !names.addresses.is_empty() {
-        return Err(RpcError::failed("the certificate of a service cannot have an IP address"));
+        return Err(RpcError::failed(
+            "the certificate of a service cannot have an IP address",
+        ));
     }
     let request = LeafRequest {
         service: service.clone(),
@@ -113,7 +123,11 @@ async fn sign_for_service(
     let signed = leaves::sign_request(&control, &context.caller, &request).await;
     let Signature { pem, trust, index } = signed.map_err(HttpError::from)?;
     let (issued, service_uri) = issued(context, pem + &trust.chain.concat(), index).await?;
-    Ok(IssuedCertificate { service, service_uri, ..issued })
+    Ok(IssuedCertificate {
+        service,
+        service_uri,
+        ..issued
+    })
 }
 
 /// An ingress gateway asks for its hosts as they are written, with ports and final dots.
@@ -133,7 +147,18 @@ async fn sign_for_agent(
     mut names: RequestedNames,
 ) -> Result<IssuedCertificate, RpcError> {
     let parts = Vec::from_iter(uri.split('/'));
-    let ["spiffe:", "", _, "agent", "client", "dc", datacenter, "id", node] = *parts else {
+    let [
+        "spiffe:",
+        "",
+        _,
+        "agent",
+        "client",
+        "dc",
+        datacenter,
+        "id",
+        node,
+    ] = *parts
+    else {
         return Err(RpcError::failed(format!(
             "this CA cannot sign for the identity \"{uri:.256}\" here"
         )));
@@ -147,10 +172,14 @@ async fn sign_for_agent(
     let node = percent_decode_str(node).decode_utf8_lossy().into_owned();
     // The server adds these itself.
     names.dns_names.retain(|name| name != LOCALHOST);
-    names.addresses.retain(|address| !["127.0.0.1", "::1"].contains(&&*address.to_string()));
+    names
+        .addresses
+        .retain(|address| !["127.0.0.1", "::1"].contains(&&*address.to_string()));
     // Consul's servers sign any name. A refusal would cut the agent off when its certificate ends.
-    let (dns_names, left_out): (Vec<_>, Vec<_>) =
-        names.dns_names.into_iter().partition(|name| may_be_of_client(name));
+    let (dns_names, left_out): (Vec<_>, Vec<_>) = names
+        .dns_names
+        .into_iter()
+        .partition(|name| may_be_of_client(name));
     let request = CertificateRequest {
         node: node.clone(),
         datacenter: datacenter.to_owned(),
@@ -173,7 +202,12 @@ async fn sign_for_agent(
         error => HttpError::from(error).into(),
     })?;
     let (issued, agent_uri) = issued(context, pem, index).await?;
-    context.home.membership.lan.refused.note_signed(context.peer.address.ip());
+    context
+        .home
+        .membership
+        .lan
+        .refused
+        .note_signed(context.peer.address.ip());
     if !left_out.is_empty() {
         tracing::warn!(
             node,
@@ -183,7 +217,11 @@ async fn sign_for_agent(
              agent by them: remove them from auto_encrypt.dns_san, or give HTTPS a cert_file"
         );
     }
-    Ok(IssuedCertificate { agent: node, agent_uri, ..issued })
+    Ok(IssuedCertificate {
+        agent: node,
+        agent_uri,
+        ..issued
+    })
 }
 
 /// The reply for a certificate that was signed at this index, and its URI.
@@ -196,8 +234,14 @@ async fn issued(
     signed_at: Index,
 ) -> Result<(IssuedCertificate, String), RpcError> {
     let barrier = Command::System(SystemCommand::Barrier);
-    context.api.cluster.propose(barrier, Write::of_server()).await?;
-    let leaf = CertificateInfo::parse_pem(chain.as_bytes()).into_iter().next();
+    context
+        .api
+        .cluster
+        .propose(barrier, Write::of_server())
+        .await?;
+    let leaf = CertificateInfo::parse_pem(chain.as_bytes())
+        .into_iter()
+        .next();
     let leaf = leaf.ok_or(ClusterError::UnknownRequest)?;
     let issued = IssuedCertificate {
         serial_number: leaf.serial,

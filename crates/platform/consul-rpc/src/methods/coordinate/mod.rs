@@ -46,6 +46,8 @@ async fn node(context: Context, request: NodeRequest) -> Result<Reply, RpcError>
 async fn read(context: &Context, which: CoordinateQuery) -> Result<Reply, RpcError> {
     let rows = context.read(query::coordinates(which)).await?;
     context
-        .shared_reply(&rows, |rows| list_field("Coordinates", rows.iter().map(|row| entry(row))))
+        .shared_reply(&rows, |rows| {
+            list_field("Coordinates", rows.iter().map(|row| entry(row)))
+        })
         .await
 }

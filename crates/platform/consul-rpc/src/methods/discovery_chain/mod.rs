@@ -51,16 +51,23 @@ async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, R
         return Err(RpcError::failed(MUST_PROVIDE_SERVICE));
     }
     api.mesh().require_enabled().map_err(HttpError::from)?;
-    let which = EntryQuery::Related { chains: vec![service.clone()], destinations: Vec::new() };
+    let which = EntryQuery::Related {
+        chains: vec![service.clone()],
+        destinations: Vec::new(),
+    };
     let rows = context.read(query::entries(which)).await?;
     let facts = ChainFacts::read(api, &context.caller, service).await?;
     if arguments.evaluate_in_datacenter.is_empty() {
-        arguments.evaluate_in_datacenter.clone_from(&api.config.node.datacenter);
+        arguments
+            .evaluate_in_datacenter
+            .clone_from(&api.config.node.datacenter);
     }
     let (variant, home) = (format!("{arguments:?} {facts:?}"), context.home.clone());
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
         let chain = compile(&arguments, &facts, rows, &home.config.node.datacenter)?;
-        Ok(msgpack::encode(&ChainReply { chain: chain.into() })?)
+        Ok(msgpack::encode(&ChainReply {
+            chain: chain.into(),
+        })?)
     };
     context.variant_reply(&rows, &variant, encode).await
 }
@@ -75,7 +82,12 @@ fn compile(
 ) -> Result<ApiChain, HttpError> {
     let (service, datacenter) = (&arguments.name, &arguments.evaluate_in_datacenter);
     let with = |overrides| -> Result<ApiChain, HttpError> {
-        let request = ChainRequest { service, subset: "", datacenter, overrides };
+        let request = ChainRequest {
+            service,
+            subset: "",
+            datacenter,
+            overrides,
+        };
         let mut chain = facts.compile(rows, &request)?;
         adapt_targets(&mut chain, agents_datacenter);
         Ok(chain)
@@ -84,22 +96,40 @@ fn compile(
     let plain = with(none())?;
     let has_effect = |overrides: ChainOverrides| -> Result<bool, HttpError> {
         Ok(overrides.is_set()
-            && ApiChain { customization_hash: String::new(), ..with(overrides)? } != plain)
+            && ApiChain {
+                customization_hash: String::new(),
+                ..with(overrides)?
+            } != plain)
     };
     let protocol = Keyword::parse(&arguments.override_protocol.to_lowercase());
     let connect_timeout = arguments.override_connect_timeout;
-    let mesh_gateway = MeshGateway { mode: Keyword::parse(&arguments.override_mesh_gateway.mode) };
+    let mesh_gateway = MeshGateway {
+        mode: Keyword::parse(&arguments.override_mesh_gateway.mode),
+    };
     let mut counted = none();
-    if has_effect(ChainOverrides { protocol: protocol.clone(), ..none() })? {
+    if has_effect(ChainOverrides {
+        protocol: protocol.clone(),
+        ..none()
+    })? {
         counted.protocol = protocol;
     }
-    if has_effect(ChainOverrides { connect_timeout, ..none() })? {
+    if has_effect(ChainOverrides {
+        connect_timeout,
+        ..none()
+    })? {
         counted.connect_timeout = connect_timeout;
     }
-    if has_effect(ChainOverrides { mesh_gateway: mesh_gateway.clone(), ..none() })? {
+    if has_effect(ChainOverrides {
+        mesh_gateway: mesh_gateway.clone(),
+        ..none()
+    })? {
         counted.mesh_gateway = mesh_gateway;
     }
-    if counted.is_set() { with(counted) } else { Ok(plain) }
+    if counted.is_set() {
+        with(counted)
+    } else {
+        Ok(plain)
+    }
 }
 
 /// Version 1.8 leaves it to the server which targets need a mesh gateway. It also knows no peers,

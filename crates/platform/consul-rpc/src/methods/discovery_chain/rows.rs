@@ -107,8 +107,16 @@ impl From<ApiChain> for ChainRow {
             protocol: chain.protocol.to_string(),
             service_meta: chain.service_meta,
             start_node: chain.start_node,
-            nodes: chain.nodes.into_iter().map(|(key, node)| (key, node.into())).collect(),
-            targets: chain.targets.into_iter().map(|(id, target)| (id, target.into())).collect(),
+            nodes: chain
+                .nodes
+                .into_iter()
+                .map(|(key, node)| (key, node.into()))
+                .collect(),
+            targets: chain
+                .targets
+                .into_iter()
+                .map(|(id, target)| (id, target.into()))
+                .collect(),
             auto_virtual_ips: chain.auto_virtual_ips.0,
             manual_virtual_ips: chain.manual_virtual_ips.0,
         }
@@ -152,7 +160,10 @@ impl From<ApiTarget> for ChainTarget {
             datacenter: target.datacenter,
             peer: target.peer,
             mesh_gateway: (&target.mesh_gateway).into(),
-            subset: ChainSubset { filter: subset.filter, only_passing: subset.only_passing },
+            subset: ChainSubset {
+                filter: subset.filter,
+                only_passing: subset.only_passing,
+            },
             transparent_proxy: (&target.transparent_proxy).into(),
             connect_timeout: target.connect_timeout,
             external: target.is_external,

@@ -30,9 +30,13 @@ async fn fire(context: Context, request: FireRequest) -> Result<Reply, RpcError>
 }
 
 async fn send(context: Context, request: FireRequest) -> Result<Reply, RpcError> {
-    context.require(Resource::Event.write(&request.name)).await?;
-    let (name, payload) =
-        (format!("{CONSUL_EVENT_PREFIX}{}", request.name), Vec::from(request.payload));
+    context
+        .require(Resource::Event.write(&request.name))
+        .await?;
+    let (name, payload) = (
+        format!("{CONSUL_EVENT_PREFIX}{}", request.name),
+        Vec::from(request.payload),
+    );
     let bytes = name.len() + payload.len();
     if bytes > EVENT_BYTES_MAX {
         return Err(RpcError::failed(format!(
@@ -42,9 +46,13 @@ async fn send(context: Context, request: FireRequest) -> Result<Reply, RpcError>
     }
     let api = &context.api;
     if api.membership.is_remote {
-        api.cluster.call(ServerCall::SendEvent { name, payload }, context.caller).await?;
+        api.cluster
+            .call(ServerCall::SendEvent { name, payload }, context.caller)
+            .await?;
     } else if let Some(pool) = api.membership.lan.handle() {
-        pool.send_event(name, payload).await.ok_or(ClusterError::Stopping)?;
+        pool.send_event(name, payload)
+            .await
+            .ok_or(ClusterError::Stopping)?;
     }
     let meta = Meta::new(1, api.cluster.contact(), Consistency::Default);
     Reply::with_meta(meta.into(), &TextMap::new())

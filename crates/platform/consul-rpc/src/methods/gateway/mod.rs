@@ -66,7 +66,9 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
 }
 
 fn encode_links(links: Vec<GatewayService>, _catalog: &[Instance]) -> Result<Bytes, RpcError> {
-    Ok(msgpack::encode(&Services { services: (!links.is_empty()).then_some(links) })?)
+    Ok(msgpack::encode(&Services {
+        services: (!links.is_empty()).then_some(links),
+    })?)
 }
 
 /// One instance of a linked service. A service without instances has one row, with only its link.
@@ -80,8 +82,16 @@ struct LinkedInstance<'a> {
 }
 
 async fn dump(context: Context, arguments: GatewayArguments) -> Result<Reply, RpcError> {
-    context.require(Resource::Service.read(&arguments.gateway)).await?;
-    reply_with_catalog(&context, &context.read_options(), arguments.gateway, encode_dump).await
+    context
+        .require(Resource::Service.read(&arguments.gateway))
+        .await?;
+    reply_with_catalog(
+        &context,
+        &context.read_options(),
+        arguments.gateway,
+        encode_dump,
+    )
+    .await
 }
 
 fn encode_dump(links: Vec<GatewayService>, catalog: &[Instance]) -> Result<Bytes, RpcError> {
@@ -93,7 +103,10 @@ fn encode_dump(links: Vec<GatewayService>, catalog: &[Instance]) -> Result<Bytes
     let mut instances_by_service = HashMap::<String, Vec<&Instance>>::new();
     for instance in catalog {
         let service = instance.service.service.as_str().to_ascii_lowercase();
-        instances_by_service.entry(service).or_default().push(instance);
+        instances_by_service
+            .entry(service)
+            .or_default()
+            .push(instance);
     }
     let mut dump = Vec::new();
     for link in &links {
@@ -112,7 +125,11 @@ fn encode_dump(links: Vec<GatewayService>, catalog: &[Instance]) -> Result<Bytes
 }
 
 fn checks_of(instance: &Instance) -> Vec<HealthCheck> {
-    instance.checks.iter().map(|check| HealthCheck::from(&**check)).collect()
+    instance
+        .checks
+        .iter()
+        .map(|check| HealthCheck::from(&**check))
+        .collect()
 }
 
 /// Waits for a change of the catalog or of the entries.
@@ -123,14 +140,24 @@ async fn reply_with_catalog(
     encode: fn(Vec<GatewayService>, &[Instance]) -> Result<Bytes, RpcError>,
 ) -> Result<Reply, RpcError> {
     let entries = query::entries(EntryQuery::List(String::new()));
-    let Both { first: catalog, second: entries, meta } =
-        read_both(&context.api, query::all_instances(), entries, options).await?;
+    let Both {
+        first: catalog,
+        second: entries,
+        meta,
+    } = read_both(&context.api, query::all_instances(), entries, options).await?;
     let rights = context.rights().await?;
-    let variant = format!("{gateway:?} {:?} {:?}", rights.id(), entries.shared().answer().index);
+    let variant = format!(
+        "{gateway:?} {:?} {:?}",
+        rights.id(),
+        entries.shared().answer().index
+    );
     let encode = move |catalog: &Vec<Instance>| {
         encode(links(&rights, &entries, catalog, &gateway)?, catalog)
     };
-    Reply::with_encoded(meta.into(), &context.shared_fields(&catalog, &variant, encode).await?)
+    Reply::with_encoded(
+        meta.into(),
+        &context.shared_fields(&catalog, &variant, encode).await?,
+    )
 }
 
 fn links(

@@ -26,12 +26,21 @@ pub(super) static METHODS: &[Method] = &[
 
 async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     let passing = request.health_filter_type == HealthFilter::OnlyPassing;
-    let read = ServiceRead { passing, ..request.service_read()? };
+    let read = ServiceRead {
+        passing,
+        ..request.service_read()?
+    };
     // Without this permission the state finds nothing, which is what old agents expect.
     if (request.connect || request.ingress) && !request.is_from_old_agent() {
-        context.require(Resource::Service.read(&read.service)).await?;
+        context
+            .require(Resource::Service.read(&read.service))
+            .await?;
     }
-    let wanted = if request.ingress { query::ingress(read) } else { query::instances(read) };
+    let wanted = if request.ingress {
+        query::ingress(read)
+    } else {
+        query::instances(read)
+    };
     if request.health_filter_type == HealthFilter::WithoutCritical {
         let Some(found) = request.read(&context, wanted, &INSTANCE).await? else {
             return without_rows(&context).await;
@@ -40,7 +49,9 @@ async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, R
             let usable = found.iter().filter(|row| is_usable(row));
             Ok(list_field("Nodes", usable.map(rows::instance))?)
         };
-        return context.variant_reply(&found, "without critical ones", encode).await;
+        return context
+            .variant_reply(&found, "without critical ones", encode)
+            .await;
     }
     request
         .answer(&context, wanted, &INSTANCE, |found| {
@@ -50,25 +61,39 @@ async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, R
 }
 
 fn is_usable(instance: &Instance) -> bool {
-    let dns = Consumer::Dns { only_passing: false };
-    !instance.checks.iter().any(|check| dns.excludes(&check.status))
+    let dns = Consumer::Dns {
+        only_passing: false,
+    };
+    !instance
+        .checks
+        .iter()
+        .any(|check| dns.excludes(&check.status))
 }
 
 async fn checks_of_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     let wanted = query::node_checks(request.node.as_str().into());
-    request.answer(&context, wanted, &CHECK, |found| checks(found)).await
+    request
+        .answer(&context, wanted, &CHECK, |found| checks(found))
+        .await
 }
 
 async fn checks_of_service(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     let wanted = query::service_checks(request.service_read()?.service);
-    request.answer(&context, wanted, &CHECK, |found| checks(found)).await
+    request
+        .answer(&context, wanted, &CHECK, |found| checks(found))
+        .await
 }
 
 async fn checks_in_state(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     let wanted = query::checks_in(request.state.clone());
-    request.answer(&context, wanted, &CHECK, |found| checks(found)).await
+    request
+        .answer(&context, wanted, &CHECK, |found| checks(found))
+        .await
 }
 
 fn checks(rows: &[Arc<CheckRow>]) -> Result<Bytes, CodecError> {
-    list_field("HealthChecks", rows.iter().map(|row| HealthCheck::from(row.as_ref())))
+    list_field(
+        "HealthChecks",
+        rows.iter().map(|row| HealthCheck::from(row.as_ref())),
+    )
 }

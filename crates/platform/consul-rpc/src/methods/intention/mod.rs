@@ -74,11 +74,17 @@ struct MatchedService {
 }
 
 async fn matches(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
-    context.api.mesh().require_enabled().map_err(HttpError::from)?;
+    context
+        .api
+        .mesh()
+        .require_enabled()
+        .map_err(HttpError::from)?;
     let Matcher { side, entries } = arguments.matcher;
     let side = side.ok_or_else(|| RpcError::failed("Match.Type must be source or destination"))?;
     if entries.len() > NAMES_MAX {
-        return Err(RpcError::failed(format!("more than {NAMES_MAX} names in one request")));
+        return Err(RpcError::failed(format!(
+            "more than {NAMES_MAX} names in one request"
+        )));
     }
     let services = Vec::from_iter(entries.into_iter().map(|entry| entry.name));
     match side {
@@ -88,12 +94,18 @@ async fn matches(context: Context, arguments: ReadArguments) -> Result<Reply, Rp
 }
 
 async fn match_sources(context: &Context, services: Vec<String>) -> Result<Reply, RpcError> {
-    let which = EntryQuery::Intentions { services: services.clone(), by_source: true };
+    let which = EntryQuery::Intentions {
+        services: services.clone(),
+        by_source: true,
+    };
     let rows = context.read(query::entries(which)).await?;
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
         let all = deciding(Intention::all(rows));
         let of_source = |name: &String| -> Vec<Intention> {
-            all.iter().filter(|intention| intention.is_from(name)).cloned().collect()
+            all.iter()
+                .filter(|intention| intention.is_from(name))
+                .cloned()
+                .collect()
         };
         encode_matches(&services.iter().map(of_source).collect::<Vec<_>>())
     };
@@ -102,7 +114,9 @@ async fn match_sources(context: &Context, services: Vec<String>) -> Result<Reply
 
 /// Sidecars and terminating gateways ask this, usually for one service.
 async fn match_destinations(context: &Context, services: Vec<String>) -> Result<Reply, RpcError> {
-    let rows = context.read(query::entries(destination_query(context, &services).await?)).await?;
+    let rows = context
+        .read(query::entries(destination_query(context, &services).await?))
+        .await?;
     // Replies for the same rows are cached under this key.
     let variant = format!("{services:?}");
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
@@ -111,7 +125,9 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
             restriction::denial(&entries, name)
                 .unwrap_or_else(|| deciding(Intention::to(&entries, name)))
         };
-        Ok(encode_matches(&services.iter().map(of_destination).collect::<Vec<_>>())?)
+        Ok(encode_matches(
+            &services.iter().map(of_destination).collect::<Vec<_>>(),
+        )?)
     };
     context.variant_reply(&rows, &variant, encode).await
 }
@@ -128,7 +144,10 @@ async fn destination_query(context: &Context, services: &[String]) -> Result<Ent
     let mut may_read_defaults = context.rights().await.is_ok_and(may_read_all);
     if !may_read_defaults {
         // The token or its permissions may be newer than the state of this server.
-        let newest = context.api.cluster.rights(context.caller.clone(), Consistency::Default);
+        let newest = context
+            .api
+            .cluster
+            .rights(context.caller.clone(), Consistency::Default);
         may_read_defaults = may_read_all(newest.await?);
     }
     if may_read_defaults {
@@ -137,7 +156,10 @@ async fn destination_query(context: &Context, services: &[String]) -> Result<Ent
             destinations: services.to_vec(),
         });
     }
-    Ok(EntryQuery::Intentions { services: services.to_vec(), by_source: false })
+    Ok(EntryQuery::Intentions {
+        services: services.to_vec(),
+        by_source: false,
+    })
 }
 
 /// Leaves out the intentions for peers. Version 1.8 would apply them to local services.
@@ -155,7 +177,9 @@ fn encode_matches(lists: &[Vec<Intention>]) -> Result<Bytes, CodecError> {
     let rows = |list: &Vec<Intention>| {
         (!list.is_empty()).then(|| list.iter().map(IntentionRow::for_proxies).collect())
     };
-    msgpack::encode(&Matches { matches: lists.iter().map(rows).collect() })
+    msgpack::encode(&Matches {
+        matches: lists.iter().map(rows).collect(),
+    })
 }
 
 async fn check(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
@@ -166,7 +190,12 @@ async fn check(context: Context, arguments: ReadArguments) -> Result<Reply, RpcE
     }
     let request = RouteRequest::get(&context, "/v1/connect/intentions/check")
         .param("source-type", &arguments.check.source_type);
-    Reply::of(&with_names(request, &arguments.check).send().await.json::<Verdict>()?)
+    Reply::of(
+        &with_names(request, &arguments.check)
+            .send()
+            .await
+            .json::<Verdict>()?,
+    )
 }
 
 async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
@@ -192,7 +221,13 @@ fn list_reply(response: &RouteResponse, found: Vec<ApiIntention>) -> Result<Repl
         data_origin: &'static str,
     }
     let intentions = found.into_iter().map(IntentionRow::from).collect();
-    Reply::with_meta(response.meta(), &Intentions { intentions, data_origin: "config" })
+    Reply::with_meta(
+        response.meta(),
+        &Intentions {
+            intentions,
+            data_origin: "config",
+        },
+    )
 }
 
 #[derive(Default, Deserialize)]
@@ -222,9 +257,10 @@ async fn apply(context: Context, arguments: ApplyArguments) -> Result<Reply, Rpc
     let (id, sent) = (intention.id.clone(), ApiIntention::from(&intention));
     let target = |method| match (id.is_empty(), intention.destination_name.is_empty()) {
         (false, _) => with_id(RouteRequest::new(&context, method, ROUTE), &id),
-        (true, false) => {
-            Ok(with_names(RouteRequest::new(&context, method, ROUTE_BY_NAMES), &intention))
-        }
+        (true, false) => Ok(with_names(
+            RouteRequest::new(&context, method, ROUTE_BY_NAMES),
+            &intention,
+        )),
         (true, true) => Err(RpcError::failed(
             "the intention has no ID, so this agent's version cannot change it: send the request \
              to a server, or use `tribune intention`",
@@ -255,5 +291,7 @@ fn with_names<'a>(request: RouteRequest<'a>, names: &IntentionRow) -> RouteReque
         "" => format!("default/{}", names.source_name),
         peer => format!("peer:{peer}/default/{}", names.source_name),
     };
-    request.param("source", source).param("destination", &names.destination_name)
+    request
+        .param("source", source)
+        .param("destination", &names.destination_name)
 }

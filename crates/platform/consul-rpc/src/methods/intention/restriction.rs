@@ -37,7 +37,10 @@ fn reason(entries: &EntryTables, service: &str) -> Option<String> {
         address: String::new(),
         // Only a sidecar with a port takes calls.
         port: 1,
-        proxy: ConnectProxy { destination_service_name: service.into(), ..ConnectProxy::default() },
+        proxy: ConnectProxy {
+            destination_service_name: service.into(),
+            ..ConnectProxy::default()
+        },
         exposed_checks: Vec::new(),
     };
     let inputs = PlanInputs {
@@ -62,8 +65,11 @@ fn reason(entries: &EntryTables, service: &str) -> Option<String> {
 /// The defaults that Consul's agents do not get. The global `Config` is left out, because they get
 /// it whole and enforce it.
 fn withheld_defaults(entries: &EntryTables, service: &str) -> Vec<Arc<EntryRow>> {
-    let global =
-        ProxyDefaults { name: kind::GLOBAL.to_owned(), config: None, ..entries.proxy_defaults() };
+    let global = ProxyDefaults {
+        name: kind::GLOBAL.to_owned(),
+        config: None,
+        ..entries.proxy_defaults()
+    };
     let mut rows = vec![Arc::new(Entry::from(global).to_row())];
     rows.extend(entries.get(kind::DEFAULTS, service).cloned());
     rows

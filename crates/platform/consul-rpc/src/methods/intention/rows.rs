@@ -54,7 +54,11 @@ impl IntentionRow {
 
 impl From<ApiIntention> for IntentionRow {
     fn from(shown: ApiIntention) -> IntentionRow {
-        let hash = shown.hash.0.as_str().and_then(|text| decode_base64(text).ok());
+        let hash = shown
+            .hash
+            .0
+            .as_str()
+            .and_then(|text| decode_base64(text).ok());
         IntentionRow {
             id: shown.id,
             description: shown.description,

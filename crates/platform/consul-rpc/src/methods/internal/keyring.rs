@@ -50,7 +50,11 @@ pub(super) async fn run(context: Context, call: KeyringCall) -> Result<Reply, Rp
     let responses = if call.operation == Operation::List {
         request.send().await.json()?
     } else {
-        request.json(&KeyringChange { key: call.key })?.send().await.check()?;
+        request
+            .json(&KeyringChange { key: call.key })?
+            .send()
+            .await
+            .check()?;
         Vec::new()
     };
     Reply::of(&KeyringReply { responses })

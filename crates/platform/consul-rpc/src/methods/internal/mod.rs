@@ -27,21 +27,34 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "Internal.NodeInfo", one_node),
     method!(LongRead, "Internal.ServiceDump", all_instances),
     method!(Write, "Internal.KeyringOperation", keyring::run),
-    method!(LongRead, "FederationState.ListMeshGateways", federation_gateways),
+    method!(
+        LongRead,
+        "FederationState.ListMeshGateways",
+        federation_gateways
+    ),
 ];
 
 const MESH_GATEWAY: &str = "mesh-gateway";
 
 async fn all_nodes(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    let request = CatalogRequest { peer_name: request.peer_name, ..CatalogRequest::default() };
-    request.answer(&context, query::node_infos(), &NODE_INFO, |found| node_dump(found)).await
+    let request = CatalogRequest {
+        peer_name: request.peer_name,
+        ..CatalogRequest::default()
+    };
+    request
+        .answer(&context, query::node_infos(), &NODE_INFO, |found| {
+            node_dump(found)
+        })
+        .await
 }
 
 async fn one_node(mut context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     // The agent sends the filter of its request, but Consul's servers ignore it here.
     context.options.filter.clear();
     let wanted = query::node_info(request.node_name()?);
-    request.answer(&context, wanted, &NODE_INFO, |found| node_dump(found)).await
+    request
+        .answer(&context, wanted, &NODE_INFO, |found| node_dump(found))
+        .await
 }
 
 #[derive(Serialize)]
@@ -69,7 +82,14 @@ struct DumpedNode {
 
 fn node_dump(found: &[NodeInfo]) -> Result<Bytes, CodecError> {
     let dumped = |info: &NodeInfo| {
-        let Node { id, node, address, tagged_addresses, meta, .. } = info.node.as_ref().into();
+        let Node {
+            id,
+            node,
+            address,
+            tagged_addresses,
+            meta,
+            ..
+        } = info.node.as_ref().into();
         DumpedNode {
             id,
             node,
@@ -83,7 +103,10 @@ fn node_dump(found: &[NodeInfo]) -> Result<Bytes, CodecError> {
         }
     };
     let dump = (!found.is_empty()).then(|| found.iter().map(dumped).collect());
-    msgpack::encode(&NodeDump { dump, imported_dump: () })
+    msgpack::encode(&NodeDump {
+        dump,
+        imported_dump: (),
+    })
 }
 
 #[derive(Default, Deserialize)]
@@ -107,16 +130,28 @@ struct ServiceDump {
 
 /// Proxies ask for one kind, to find the mesh gateways.
 async fn all_instances(context: Context, selection: InstanceSelection) -> Result<Reply, RpcError> {
-    let InstanceSelection { use_service_kind, service_kind, peer_name } = selection;
-    let request = CatalogRequest { peer_name, ..CatalogRequest::default() };
-    let Some(found) = request.read(&context, query::all_instances(), &INSTANCE).await? else {
+    let InstanceSelection {
+        use_service_kind,
+        service_kind,
+        peer_name,
+    } = selection;
+    let request = CatalogRequest {
+        peer_name,
+        ..CatalogRequest::default()
+    };
+    let Some(found) = request
+        .read(&context, query::all_instances(), &INSTANCE)
+        .await?
+    else {
         return without_rows(&context).await;
     };
     let wanted = use_service_kind.then_some(service_kind);
     let variant = format!("{wanted:?}");
     let encode = move |found: &Vec<Instance>| {
         let is_wanted = |instance: &&Instance| {
-            wanted.as_ref().is_none_or(|kind| instance.service.kind == *kind)
+            wanted
+                .as_ref()
+                .is_none_or(|kind| instance.service.kind == *kind)
         };
         Ok(service_dump(found.iter().filter(is_wanted))?)
     };
@@ -125,7 +160,11 @@ async fn all_instances(context: Context, selection: InstanceSelection) -> Result
 
 fn service_dump<'a>(found: impl Iterator<Item = &'a Instance>) -> Result<Bytes, CodecError> {
     let nodes = found.map(rows::instance).collect();
-    msgpack::encode(&ServiceDump { nodes, imported_nodes: (), gateways: () })
+    msgpack::encode(&ServiceDump {
+        nodes,
+        imported_nodes: (),
+        gateways: (),
+    })
 }
 
 #[derive(Serialize)]
@@ -143,12 +182,19 @@ async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError
         let gateways = found.iter().filter(|instance| carries_federation(instance));
         let gateways: Vec<_> = gateways.map(rows::instance).collect();
         let own = (!gateways.is_empty()).then_some((datacenter, gateways));
-        Ok(msgpack::encode(&FederationGateways { datacenter_nodes: own.into_iter().collect() })?)
+        Ok(msgpack::encode(&FederationGateways {
+            datacenter_nodes: own.into_iter().collect(),
+        })?)
     };
-    context.variant_reply(&found, &context.api.config.node.datacenter, encode).await
+    context
+        .variant_reply(&found, &context.api.config.node.datacenter, encode)
+        .await
 }
 
 fn carries_federation(Instance { service, .. }: &Instance) -> bool {
-    let flag = service.meta.as_ref().and_then(|meta| meta.get(WAN_FEDERATION));
+    let flag = service
+        .meta
+        .as_ref()
+        .and_then(|meta| meta.get(WAN_FEDERATION));
     service.kind == MESH_GATEWAY && flag.is_some_and(|flag| flag == "1")
 }

@@ -25,7 +25,11 @@ pub(super) static METHODS: &[Method] = &[
 
 /// A key in a request, where `B` is [`Bytes`], or in a reply, where it is [`RawBytes`].
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase", bound(deserialize = "B: Default + Deserialize<'de>"))]
+#[serde(
+    default,
+    rename_all = "PascalCase",
+    bound(deserialize = "B: Default + Deserialize<'de>")
+)]
 pub(super) struct KvEntry<B> {
     pub key: B,
     pub value: B,
@@ -104,11 +108,20 @@ async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcErro
     let audit = Audit::begin(&context).await?;
     let notes = audit.notes.clone();
     // The empty prefix stands for all keys.
-    let key = if request.entry.key.is_empty() { &b"/"[..] } else { &request.entry.key };
+    let key = if request.entry.key.is_empty() {
+        &b"/"[..]
+    } else {
+        &request.entry.key
+    };
     notes.name(request.op.audit_label(), &String::from_utf8_lossy(key));
     let write = async {
         let command = Command::Kv(command(request, &context.home.config)?);
-        match context.api.cluster.propose(command, context.write_of_keys()).await? {
+        match context
+            .api
+            .cluster
+            .propose(command, context.write_of_keys())
+            .await?
+        {
             Outcome::Refused(why) => Err(why.into()),
             Outcome::Flag(false) => {
                 notes.failed();
@@ -124,7 +137,14 @@ fn command(
     WriteRequest { op, entry }: WriteRequest,
     config: &RuntimeConfig,
 ) -> Result<KvCommand, RpcError> {
-    let KvEntry { key, value, flags, session, modify_index, .. } = entry;
+    let KvEntry {
+        key,
+        value,
+        flags,
+        session,
+        modify_index,
+        ..
+    } = entry;
     let (key, index) = (Key(key), Index(modify_index));
     if key.is_empty() && op != Operation::DeleteTree {
         return Err(RpcError::failed(messages::TXN_MUST_PROVIDE_KEY));
@@ -145,7 +165,9 @@ fn command(
 fn checked(set: KvSet, config: &RuntimeConfig) -> Result<KvSet, RpcError> {
     let (bytes, bytes_max) = (set.value.len(), config.limits.kv_value_bytes_max);
     if bytes > bytes_max {
-        return Err(RpcError::failed(messages::kv_value_too_large(bytes, bytes_max)));
+        return Err(RpcError::failed(messages::kv_value_too_large(
+            bytes, bytes_max,
+        )));
     }
     match key_complaint(set.key.as_bytes()) {
         Some(why) if !config.http.disable_kv_key_validation => Err(RpcError::failed(format!(
@@ -166,11 +188,19 @@ async fn list(context: Context, request: ReadRequest) -> Result<Reply, RpcError>
 }
 
 fn entries(rows: &[Arc<KvRow>]) -> Result<Bytes, CodecError> {
-    list_field("Entries", rows.iter().map(|row| KvEntry::from(row.as_ref())))
+    list_field(
+        "Entries",
+        rows.iter().map(|row| KvEntry::from(row.as_ref())),
+    )
 }
 
 async fn keys(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
-    let keys = context.read(query::kv_keys(Key(request.prefix), request.separator.into())).await?;
+    let keys = context
+        .read(query::kv_keys(
+            Key(request.prefix),
+            request.separator.into(),
+        ))
+        .await?;
     context
         .shared_reply(&keys, |keys| {
             list_field("Keys", keys.iter().map(|key| RawBytes(key.as_bytes())))

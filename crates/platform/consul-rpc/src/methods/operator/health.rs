@@ -51,7 +51,11 @@ impl From<wire::ServerState> for ServerHealth {
             id: server.id,
             name: server.name,
             address: server.address,
-            serf_status: if server.node_status == "alive" { SERF_ALIVE } else { SERF_FAILED },
+            serf_status: if server.node_status == "alive" {
+                SERF_ALIVE
+            } else {
+                SERF_FAILED
+            },
             version: server.version,
             leader: server.status == "leader",
             last_contact_ns: server.last_contact.0,
@@ -65,10 +69,19 @@ impl From<wire::ServerState> for ServerHealth {
 }
 
 pub(super) async fn of_servers(context: Context, (): ()) -> Result<Reply, RpcError> {
-    let wire::AutopilotState { healthy, failure_tolerance, servers, .. } = state(&context).await?;
+    let wire::AutopilotState {
+        healthy,
+        failure_tolerance,
+        servers,
+        ..
+    } = state(&context).await?;
     let mut servers: Vec<_> = servers.into_values().map(ServerHealth::from).collect();
     servers.order_by(|one, other| one.name.cmp(&other.name));
-    Reply::of(&ClusterHealth { healthy, failure_tolerance, servers })
+    Reply::of(&ClusterHealth {
+        healthy,
+        failure_tolerance,
+        servers,
+    })
 }
 
 #[derive(Serialize)]
@@ -147,19 +160,41 @@ impl From<wire::ServerState> for ServerState {
                 last_term: server.last_term,
                 last_index: server.last_index,
             },
-            health: Stability { healthy: server.healthy, stable_since: server.stable_since },
+            health: Stability {
+                healthy: server.healthy,
+                stable_since: server.stable_since,
+            },
         }
     }
 }
 
 pub(super) async fn autopilot_state(context: Context, (): ()) -> Result<Reply, RpcError> {
-    let wire::AutopilotState { healthy, failure_tolerance, servers, leader, voters, .. } =
-        state(&context).await?;
-    let servers = servers.into_iter().map(|(id, server)| (id, server.into())).collect();
-    Reply::of(&AutopilotState { healthy, failure_tolerance, servers, leader, voters, ext: () })
+    let wire::AutopilotState {
+        healthy,
+        failure_tolerance,
+        servers,
+        leader,
+        voters,
+        ..
+    } = state(&context).await?;
+    let servers = servers
+        .into_iter()
+        .map(|(id, server)| (id, server.into()))
+        .collect();
+    Reply::of(&AutopilotState {
+        healthy,
+        failure_tolerance,
+        servers,
+        leader,
+        voters,
+        ext: (),
+    })
 }
 
 /// Unlike `autopilot/health`, this route also succeeds while a server is not healthy.
 async fn state(context: &Context) -> Result<wire::AutopilotState, RpcError> {
-    RouteRequest::new(context, Method::GET, "/v1/operator/autopilot/state").send().await.json()
+    RouteRequest::new(context, Method::GET, "/v1/operator/autopilot/state")
+        .send()
+        .await
+        .json()
 }

@@ -19,8 +19,16 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "Operator.RaftGetConfiguration", raft_configuration),
     method!(Write, "Operator.RaftRemovePeerByID", remove_peer),
     method!(Write, "Operator.RaftRemovePeerByAddress", remove_peer),
-    method!(Read, "Operator.AutopilotGetConfiguration", autopilot_configuration),
-    method!(Write, "Operator.AutopilotSetConfiguration", configure_autopilot),
+    method!(
+        Read,
+        "Operator.AutopilotGetConfiguration",
+        autopilot_configuration
+    ),
+    method!(
+        Write,
+        "Operator.AutopilotSetConfiguration",
+        configure_autopilot
+    ),
     method!(Read, "Operator.ServerHealth", health::of_servers),
     method!(Read, "Operator.AutopilotState", health::autopilot_state),
     method!(Read, "Operator.Usage", usage),
@@ -29,7 +37,9 @@ pub(super) static METHODS: &[Method] = &[
 const AUTOPILOT_PATH: &str = "/v1/operator/autopilot/configuration";
 
 async fn raft_configuration(context: Context, (): ()) -> Result<Reply, RpcError> {
-    let response = RouteRequest::get(&context, "/v1/operator/raft/configuration").send().await;
+    let response = RouteRequest::get(&context, "/v1/operator/raft/configuration")
+        .send()
+        .await;
     Reply::of(&response.json::<RaftConfiguration>()?)
 }
 
@@ -44,7 +54,12 @@ struct PeerName {
 
 async fn remove_peer(context: Context, peer: PeerName) -> Result<Reply, RpcError> {
     let request = RouteRequest::new(&context, Verb::DELETE, "/v1/operator/raft/peer");
-    request.param("id", peer.id).param("address", peer.address).send().await.check()?;
+    request
+        .param("id", peer.id)
+        .param("address", peer.address)
+        .send()
+        .await
+        .check()?;
     Ok(Reply::empty())
 }
 
@@ -78,6 +93,8 @@ struct Usage {
 }
 
 async fn usage(context: Context, (): ()) -> Result<Reply, RpcError> {
-    let response = RouteRequest::get(&context, "/v1/operator/usage").send().await;
+    let response = RouteRequest::get(&context, "/v1/operator/usage")
+        .send()
+        .await;
     Reply::with_meta(response.meta(), &response.json::<Usage>()?)
 }

@@ -68,7 +68,11 @@ enum Operation {
 
 async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcError> {
     let audit = Audit::begin(&context).await?;
-    let id_label = if request.op == Operation::Delete { "delete query" } else { "query" };
+    let id_label = if request.op == Operation::Delete {
+        "delete query"
+    } else {
+        "query"
+    };
     audit.notes.name(id_label, &request.query.id);
     audit.notes.name("query", &request.query.name);
     audit.run(write(context, request)).await
@@ -139,7 +143,11 @@ async fn execute(context: Context, request: ExecuteRequest) -> Result<Reply, Rpc
     if found.instances.len() <= QUICK_INSTANCES_MAX {
         return execution_reply(found, meta);
     }
-    context.api.long_work.run(async move { execution_reply(found, meta) }).await?
+    context
+        .api
+        .long_work
+        .run(async move { execution_reply(found, meta) })
+        .await?
 }
 
 #[derive(Serialize)]

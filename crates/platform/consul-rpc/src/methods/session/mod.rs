@@ -89,16 +89,25 @@ async fn create(
         behavior: session.behavior,
         ttl: session.ttl,
     };
-    let id = begin(&context.api, request, context.write()).await?.to_string();
+    let id = begin(&context.api, request, context.write())
+        .await?
+        .to_string();
     notes.name("session", &id);
     Reply::of(&id)
 }
 
 /// Succeeds for an invalid id, as for an unknown one.
 async fn destroy(context: &Context, id: &str) -> Result<Reply, RpcError> {
-    let Some(id) = parse_id(id) else { return Reply::of("") };
+    let Some(id) = parse_id(id) else {
+        return Reply::of("");
+    };
     let command = Command::Session(SessionCommand::Destroy(id));
-    match context.api.cluster.propose(command, context.write_of_keys()).await? {
+    match context
+        .api
+        .cluster
+        .propose(command, context.write_of_keys())
+        .await?
+    {
         Outcome::Refused(why) => Err(why.into()),
         _ => Reply::of(""),
     }
@@ -113,7 +122,11 @@ async fn renew(context: Context, request: ReadRequest) -> Result<Reply, RpcError
 }
 
 async fn get(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
-    read(&context, parse_id(&request.id).map_or(SessionQuery::None, SessionQuery::Info)).await
+    read(
+        &context,
+        parse_id(&request.id).map_or(SessionQuery::None, SessionQuery::Info),
+    )
+    .await
 }
 
 async fn of_node(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {

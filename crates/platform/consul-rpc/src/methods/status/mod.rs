@@ -51,5 +51,9 @@ async fn raft_stats(context: Context, (): ()) -> Result<Reply, RpcError> {
         Some(_) if status.is_leader => "0".to_owned(),
         Some(_) => GoDuration::from(Duration::from_millis(status.last_contact_ms)).to_string(),
     };
-    Reply::of(&RaftStats { last_contact, last_index: status.last, last_term: status.term })
+    Reply::of(&RaftStats {
+        last_contact,
+        last_index: status.last,
+        last_term: status.term,
+    })
 }

@@ -32,8 +32,10 @@ use crate::Context;
 use crate::audit::Audit;
 use crate::table::{Method, method};
 
-pub(super) static METHODS: &[Method] =
-    &[method!(Write, "Txn.Apply", apply), method!(Read, "Txn.Read", read)];
+pub(super) static METHODS: &[Method] = &[
+    method!(Write, "Txn.Apply", apply),
+    method!(Read, "Txn.Read", read),
+];
 
 /// Longer replies are encoded on the threads for long work.
 const QUICK_BYTES_MAX: usize = 64 << 10;
@@ -69,10 +71,17 @@ impl TryFrom<SentOp> for TxnOp {
 
     fn try_from(sent: SentOp) -> Result<TxnOp, RpcError> {
         if sent.session.is_some() || sent.intention.is_some() {
-            return Err(RpcError::failed("a transaction cannot change sessions or intentions"));
+            return Err(RpcError::failed(
+                "a transaction cannot change sessions or intentions",
+            ));
         }
         let (service, check) = (sent.service.map(|op| *op), sent.check.map(|op| *op));
-        Ok(TxnOp { kv: sent.kv.map(Into::into), node: sent.node, service, check })
+        Ok(TxnOp {
+            kv: sent.kv.map(Into::into),
+            node: sent.node,
+            service,
+            check,
+        })
     }
 }
 
@@ -94,14 +103,18 @@ impl From<SentKvOp> for KvOp {
 async fn apply(context: Context, request: TxnRequest) -> Result<Reply, RpcError> {
     let audit = Audit::begin(&context).await?;
     let notes = audit.notes.clone();
-    audit.run(async { run(&context, plan(&context, request, &notes)?, &notes).await }).await
+    audit
+        .run(async { run(&context, plan(&context, request, &notes)?, &notes).await })
+        .await
 }
 
 async fn read(context: Context, request: TxnRequest) -> Result<Reply, RpcError> {
     let notes = AuditNotes::default();
     let plan = plan(&context, request, &notes)?;
     if plan.writes {
-        return Err(RpcError::failed("a read-only transaction has an operation that writes"));
+        return Err(RpcError::failed(
+            "a read-only transaction has an operation that writes",
+        ));
     }
     run(&context, plan, &notes).await
 }
@@ -114,9 +127,16 @@ fn plan(
     let limits = &context.home.config.limits;
     // Before the conversion, which makes each operation several times larger.
     if request.ops.len() > OPS_MAX {
-        return Err(RpcError::failed(messages::txn_too_many_ops(request.ops.len(), OPS_MAX)));
+        return Err(RpcError::failed(messages::txn_too_many_ops(
+            request.ops.len(),
+            OPS_MAX,
+        )));
     }
-    let ops = request.ops.into_iter().map(TxnOp::try_from).collect::<Result<Vec<_>, _>>()?;
+    let ops = request
+        .ops
+        .into_iter()
+        .map(TxnOp::try_from)
+        .collect::<Result<Vec<_>, _>>()?;
     name_operations(notes, &ops);
     check_sizes(&ops, limits.kv_value_bytes_max)?;
     let kv_ops = ops.iter().filter_map(|op| op.kv.as_ref());
@@ -134,11 +154,17 @@ async fn run(
     notes: &AuditNotes,
 ) -> Result<Reply, RpcError> {
     let (api, write) = (&context.api, context.write_of_keys());
-    let read = Read { wait: None, ..context.read_options().read };
+    let read = Read {
+        wait: None,
+        ..context.read_options().read
+    };
     let mut meta = Meta::new(1, api.cluster.contact(), read.consistency);
     if !plan.refused.is_empty() {
         notes.failed();
-        let outcome = TxnOutcome { errors: plan.refused, ..TxnOutcome::default() };
+        let outcome = TxnOutcome {
+            errors: plan.refused,
+            ..TxnOutcome::default()
+        };
         return Reply::with_encoded(meta.into(), &encode(&outcome)?);
     }
     let bytes = answer_bytes(api, &write, &plan.ops).await?;
@@ -148,17 +174,28 @@ async fn run(
     let transfer = Arc::new(Transfer::of(context.peer.address));
     let _memory = api.budgets.reserve_answer(&transfer, bytes).await?;
     let outcome = if plan.writes {
-        match api.cluster.propose(Command::Txn(TxnCommand { ops: plan.ops }), write).await? {
+        match api
+            .cluster
+            .propose(Command::Txn(TxnCommand { ops: plan.ops }), write)
+            .await?
+        {
             Outcome::Txn(outcome) => *outcome,
             Outcome::Refused(why) => return Err(why.into()),
             _ => return Err(ClusterError::UnknownRequest.into()),
         }
     } else {
-        let found = api.cluster.read(query::txn(encode_ops(&plan.ops)), read).await?;
+        let found = api
+            .cluster
+            .read(query::txn(encode_ops(&plan.ops)), read)
+            .await?;
         meta.is_filtered = found.shared().answer().is_filtered;
         TxnOutcome::clone(&found)
     };
-    if outcome.errors.iter().any(|(_, why)| why.starts_with(PERMISSION_DENIED)) {
+    if outcome
+        .errors
+        .iter()
+        .any(|(_, why)| why.starts_with(PERMISSION_DENIED))
+    {
         notes.denied();
     } else if !outcome.errors.is_empty() {
         notes.failed();

@@ -43,16 +43,33 @@ pub async fn with_bad_instances(options: &Options, report: &mut Report) -> Resul
         for name in BAD {
             register(agent.http, name, bad.http).await?;
         }
-        let balancer = tribune(&options.program, agent.http, free_address(), &["-service=*"])?;
+        let balancer = tribune(
+            &options.program,
+            agent.http,
+            free_address(),
+            &["-service=*"],
+        )?;
         let (with_good, memory) = p99_and_memory(&balancer, GOOD, options).await?;
         let (with_bad, memory_with_bad) = p99_and_memory(&balancer, BAD, options).await?;
         sleep(SETTLE).await;
-        report.note("balancer with good instances: p99 of others", "ms", with_good);
+        report.note(
+            "balancer with good instances: p99 of others",
+            "ms",
+            with_good,
+        );
         report.note("balancer with bad instances: p99 of others", "ms", with_bad);
-        report.note("balancer with bad instances: ratio of the p99", "x", with_bad / with_good);
+        report.note(
+            "balancer with bad instances: ratio of the p99",
+            "x",
+            with_bad / with_good,
+        );
         report.note("balancer with good instances: memory", "MB", memory);
         report.note("balancer with bad instances: memory", "MB", memory_with_bad);
-        report.note("balancer after the bad instances: memory", "MB", balancer.rss()? / 1e6);
+        report.note(
+            "balancer after the bad instances: memory",
+            "MB",
+            balancer.rss()? / 1e6,
+        );
         Ok(())
     })
     .await
@@ -78,7 +95,12 @@ async fn p99_and_memory(
 /// Sends each request on a new connection, whatever becomes of it.
 async fn ask_again(balancer: SocketAddr, path: String) {
     loop {
-        let asked = async { Connection::open(balancer).await?.ask("GET", &path, b"").await };
+        let asked = async {
+            Connection::open(balancer)
+                .await?
+                .ask("GET", &path, b"")
+                .await
+        };
         let _ = timeout(REQUEST_TIME_MAX, asked).await;
         sleep(OTHER_PAUSE).await;
     }
@@ -89,22 +111,38 @@ pub async fn many_changes(options: &Options, report: &mut Report) -> Result<()> 
     let agent = Server::agent(&options.program, Mode::Dev)?;
     let instances = options.size(INSTANCES);
     bulk_register(&agent, 1, instances).await?;
-    let balancer = tribune(&options.program, agent.http, free_address(), &["-service=s0"])?;
+    let balancer = tribune(
+        &options.program,
+        agent.http,
+        free_address(),
+        &["-service=s0"],
+    )?;
     let mut changer = agent.connect().await?;
     let changing = tokio::spawn(async move {
         let mut next = interval(CHANGE_EVERY);
         for change in 0.. {
             next.tick().await;
             let is_even = (change / instances).is_multiple_of(2);
-            let body =
-                instance(0, change % instances, if is_even { "critical" } else { "passing" });
-            if changer.ask("PUT", "/v1/catalog/register", &body).await.is_err() {
+            let body = instance(
+                0,
+                change % instances,
+                if is_even { "critical" } else { "passing" },
+            );
+            if changer
+                .ask("PUT", "/v1/catalog/register", &body)
+                .await
+                .is_err()
+            {
                 return;
             }
         }
     });
     sleep(SETTLE).await;
-    let span = if options.smoke { options.span() } else { options.span().max(CHANGES_TIME_MIN) };
+    let span = if options.smoke {
+        options.span()
+    } else {
+        options.span().max(CHANGES_TIME_MIN)
+    };
     let before = balancer.cpu()?;
     sleep(span).await;
     let used = balancer.cpu()?.saturating_sub(before);

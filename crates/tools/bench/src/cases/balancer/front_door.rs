@@ -60,16 +60,25 @@ pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
             Ok(_) => others.push(site.balancer("Traefik", site.traefik()?)),
             Err(_) => eprintln!("Traefik is left out: there is no traefik in the PATH"),
         }
-        let options = &Options { seconds: options.seconds / f64::from(TURNS), ..options.clone() };
+        let options = &Options {
+            seconds: options.seconds / f64::from(TURNS),
+            ..options.clone()
+        };
         for _ in 0..TURNS {
             let tribune_us = tribune.take_turn(&site, options, report).await?;
             for other in &mut others {
                 let ratio = tribune_us / other.take_turn(&site, options, report).await?;
-                let name = format!("TLS and log, core time per request: ratio to {}", other.name);
+                let name = format!(
+                    "TLS and log, core time per request: ratio to {}",
+                    other.name
+                );
                 report.note(name, "x", ratio);
             }
         }
-        others.iter().chain([&tribune]).try_for_each(Balancer::check_log)
+        others
+            .iter()
+            .chain([&tribune])
+            .try_for_each(Balancer::check_log)
     })
     .await
 }
@@ -77,7 +86,11 @@ pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
 pub async fn alone(options: &Options, report: &mut Report) -> Result<()> {
     let site = Site::start(&options.program).await?;
     let balancer = site.tribune(&options.program)?;
-    note("TLS and log, Tribune alone", &site.load(&balancer, options).await?, report);
+    note(
+        "TLS and log, Tribune alone",
+        &site.load(&balancer, options).await?,
+        report,
+    );
     Ok(())
 }
 
@@ -86,12 +99,32 @@ impl Site {
         let folder = data_directory()?;
         let leaf = format!("cert create -server -additional-dnsname={HOST}");
         for words in ["ca create", &leaf] {
-            command(program).arg("tls").args(words.split(' ')).current_dir(&folder).output()?;
+            command(program)
+                .arg("tls")
+                .args(words.split(' '))
+                .current_dir(&folder)
+                .output()?;
         }
         let connector = connector(&folder.path().join("consul-agent-ca.pem"))?;
-        let (origin, agent) = (Server::bare(ANSWER_BYTES)?, Server::agent(program, Mode::Dev)?);
-        register_tagged(&agent, Tagged { service: "shop", host: HOST }, origin.http).await?;
-        Ok(Site { origin, agent, connector, folder })
+        let (origin, agent) = (
+            Server::bare(ANSWER_BYTES)?,
+            Server::agent(program, Mode::Dev)?,
+        );
+        register_tagged(
+            &agent,
+            Tagged {
+                service: "shop",
+                host: HOST,
+            },
+            origin.http,
+        )
+        .await?;
+        Ok(Site {
+            origin,
+            agent,
+            connector,
+            folder,
+        })
     }
 
     pub async fn connect(&self, balancer: &Server) -> Result<Connection> {
@@ -110,7 +143,11 @@ impl Site {
         );
         fs::write(self.folder.path().join("tribune.hcl"), config)?;
         let mut run = on_balancer_core(&program.display().to_string());
-        run.args(["lb", "-config-file=tribune.hcl", &format!("-http-addr={}", self.agent.http)]);
+        run.args([
+            "lb",
+            "-config-file=tribune.hcl",
+            &format!("-http-addr={}", self.agent.http),
+        ]);
         Server::start("tribune lb", run.current_dir(&self.folder), listen)
     }
 
@@ -155,19 +192,25 @@ impl Site {
         );
         fs::write(self.folder.path().join("routes.toml"), routes)?;
         let mut run = on_balancer_core("traefik");
-        run.arg(format!("--entrypoints.websecure.address={listen}")).args([
-            "--global.checknewversion=false",
-            "--global.sendanonymoususage=false",
-            "--providers.file.filename=routes.toml",
-            "--accesslog.filepath=Traefik.log",
-            "--accesslog.bufferingsize=1000",
-        ]);
+        run.arg(format!("--entrypoints.websecure.address={listen}"))
+            .args([
+                "--global.checknewversion=false",
+                "--global.sendanonymoususage=false",
+                "--providers.file.filename=routes.toml",
+                "--accesslog.filepath=Traefik.log",
+                "--accesslog.bufferingsize=1000",
+            ]);
         Server::start("traefik", run.current_dir(&self.folder), listen)
     }
 
     fn balancer(&self, name: &'static str, server: Server) -> Balancer {
         let access_log = self.folder.path().join(format!("{name}.log"));
-        Balancer { name, server, access_log, logged_lines_min: 0 }
+        Balancer {
+            name,
+            server,
+            access_log,
+            logged_lines_min: 0,
+        }
     }
 
     async fn load(&self, balancer: &Server, options: &Options) -> Result<Measured> {
@@ -187,10 +230,19 @@ impl Site {
 
     /// A balancer may listen before it has its certificate and its route.
     pub async fn wait_for_route(&self, balancer: &Server) -> Result<()> {
-        let ask = async || self.connect(balancer).await?.ask("GET", URL, b"").await?.good();
+        let ask = async || {
+            self.connect(balancer)
+                .await?
+                .ask("GET", URL, b"")
+                .await?
+                .good()
+        };
         let began = Instant::now();
         while let Err(error) = ask().await {
-            ensure!(began.elapsed() < START_TIME_MAX, "{URL} does not answer: {error:#}");
+            ensure!(
+                began.elapsed() < START_TIME_MAX,
+                "{URL} does not answer: {error:#}"
+            );
             sleep(START_PAUSE).await;
         }
         Ok(())
@@ -215,10 +267,18 @@ impl Balancer {
     fn check_log(&self) -> Result<()> {
         let has_all_lines = || {
             let lines = fs::read_to_string(&self.access_log)?.lines().count();
-            ensure!(lines >= self.logged_lines_min, "{lines} of {} lines", self.logged_lines_min);
+            ensure!(
+                lines >= self.logged_lines_min,
+                "{lines} of {} lines",
+                self.logged_lines_min
+            );
             Ok(())
         };
-        wait_until(&format!("{} has logged every request", self.name), has_all_lines).map(drop)
+        wait_until(
+            &format!("{} has logged every request", self.name),
+            has_all_lines,
+        )
+        .map(drop)
     }
 }
 

@@ -60,7 +60,10 @@ async fn tribune_with_agent(
     let agent = Server::agent(&options.program, Mode::Dev)?;
     register(agent.http, "web", origin).await?;
     let arguments = ["-service=web", &format!("-protocol={protocol}")];
-    Ok((tribune(&options.program, agent.http, free_address(), &arguments)?, agent))
+    Ok((
+        tribune(&options.program, agent.http, free_address(), &arguments)?,
+        agent,
+    ))
 }
 
 async fn compare(protocol: &str, options: &Options, report: &mut Report) -> Result<()> {
@@ -70,7 +73,10 @@ async fn compare(protocol: &str, options: &Options, report: &mut Report) -> Resu
         others.push(("nginx", nginx(&origin, folder.path())?));
     }
     let (balancer, _agent) = tribune_with_agent(protocol, origin.http, options).await?;
-    let options = &Options { seconds: options.seconds / f64::from(TURNS), ..options.clone() };
+    let options = &Options {
+        seconds: options.seconds / f64::from(TURNS),
+        ..options.clone()
+    };
     for _ in 0..TURNS {
         let through_tribune = load(&balancer, options).await?;
         note(&format!("{protocol}, Tribune"), &through_tribune, report);
@@ -78,7 +84,11 @@ async fn compare(protocol: &str, options: &Options, report: &mut Report) -> Resu
             let other = load(server, options).await?;
             note(&format!("{protocol}, {name}"), &other, report);
             let ratio = through_tribune.cpu_us_each / other.cpu_us_each;
-            report.note(format!("{protocol}, core time per request: ratio to {name}"), "x", ratio);
+            report.note(
+                format!("{protocol}, core time per request: ratio to {name}"),
+                "x",
+                ratio,
+            );
         }
     }
     Ok(())
@@ -90,13 +100,25 @@ async fn load(balancer: &Server, options: &Options) -> Result<Measured> {
 }
 
 fn note(name: &str, measured: &Measured, report: &mut Report) {
-    report.note(format!("{name}: core time per request"), "µs", measured.cpu_us_each);
+    report.note(
+        format!("{name}: core time per request"),
+        "µs",
+        measured.cpu_us_each,
+    );
     report.note(format!("{name}: requests"), "/s", measured.load.rate);
-    report.note(format!("{name}: p99"), "ms", measured.load.quantile_us(0.99) / 1e3);
+    report.note(
+        format!("{name}: p99"),
+        "ms",
+        measured.load.quantile_us(0.99) / 1e3,
+    );
 }
 
 fn get(path: &str) -> Request {
-    Request { method: "GET", path: path.to_owned(), body: Vec::new() }
+    Request {
+        method: "GET",
+        path: path.to_owned(),
+        body: Vec::new(),
+    }
 }
 
 /// Adds an instance of a service.
@@ -106,7 +128,12 @@ async fn register(agent: SocketAddr, service: &str, at: SocketAddr) -> Result<()
         r#"{{"ID":"{service}-{host}","Name":"{service}","Address":"{host}","Port":{port}}}"#
     );
     let path = "/v1/agent/service/register";
-    Connection::open(agent).await?.ask("PUT", path, body.as_bytes()).await?.good().map(drop)
+    Connection::open(agent)
+        .await?
+        .ask("PUT", path, body.as_bytes())
+        .await?
+        .good()
+        .map(drop)
 }
 
 /// A service whose tag claims a host.
@@ -125,7 +152,13 @@ async fn register_tagged(agent: &Server, tagged: Tagged<'_>, at: SocketAddr) -> 
         "Tags": [format!("urlprefix-{host}/")],
     });
     let path = "/v1/agent/service/register";
-    agent.connect().await?.ask("PUT", path, body.to_string().as_bytes()).await?.good().map(drop)
+    agent
+        .connect()
+        .await?
+        .ask("PUT", path, body.to_string().as_bytes())
+        .await?
+        .good()
+        .map(drop)
 }
 
 /// Starts `tribune lb`, which follows the services of an agent.
@@ -136,7 +169,9 @@ fn tribune(
     arguments: &[&str],
 ) -> Result<Server> {
     let mut run = on_balancer_core(&program.display().to_string());
-    run.arg("lb").arg(format!("-http-addr={agent}")).arg(format!("-listen={listen}"));
+    run.arg("lb")
+        .arg(format!("-http-addr={agent}"))
+        .arg(format!("-listen={listen}"));
     Server::start("tribune lb", run.args(arguments), listen)
 }
 
@@ -154,7 +189,11 @@ fn haproxy(protocol: &str, origin: SocketAddr, folder: &Path) -> Result<Server> 
     );
     std::fs::write(&file, config)?;
     require("haproxy")?;
-    Server::start("haproxy", on_balancer_core("haproxy").args(["-db", "-f"]).arg(file), listen)
+    Server::start(
+        "haproxy",
+        on_balancer_core("haproxy").args(["-db", "-f"]).arg(file),
+        listen,
+    )
 }
 
 fn nginx(origin: &Server, folder: &Path) -> Result<Server> {
@@ -196,7 +235,10 @@ fn start_nginx(
     std::fs::write(&file, config)?;
     require("nginx")?;
     let mut run = on_balancer_core("nginx");
-    run.args(["-e", "stderr", "-p"]).arg(folder).arg("-c").arg(file);
+    run.args(["-e", "stderr", "-p"])
+        .arg(folder)
+        .arg("-c")
+        .arg(file);
     Server::start("nginx", &mut run, listen)
 }
 
@@ -206,7 +248,11 @@ fn free_address() -> SocketAddr {
 
 fn require(program: &str) -> Result<()> {
     let missing = || format!("cannot run {program}: install the package {program}");
-    command(program).arg("-v").output().with_context(missing).map(drop)
+    command(program)
+        .arg("-v")
+        .output()
+        .with_context(missing)
+        .map(drop)
 }
 
 fn on_balancer_core(program: &str) -> Command {
@@ -225,8 +271,14 @@ async fn apart(case: impl Future<Output = Result<()>>) -> Result<()> {
 
 fn pin(cores: &str) -> Result<()> {
     let own_pid = std::process::id().to_string();
-    let pinned = command("taskset").args(["-cp", cores, &own_pid]).output().context("taskset")?;
+    let pinned = command("taskset")
+        .args(["-cp", cores, &own_pid])
+        .output()
+        .context("taskset")?;
     let error = String::from_utf8_lossy(&pinned.stderr);
-    ensure!(pinned.status.success(), "the load balancer needs a core of its own: {error}");
+    ensure!(
+        pinned.status.success(),
+        "the load balancer needs a core of its own: {error}"
+    );
     Ok(())
 }

@@ -43,8 +43,12 @@ pub async fn under_load(options: &Options, report: &mut Report) -> Result<()> {
     };
     let file = format!("-config-file={}", configure("round_robin")?.display());
     let data = folder.path().join("client");
-    let command =
-        AgentCommand::client(&options.program, "client", &data, std::slice::from_ref(&server));
+    let command = AgentCommand::client(
+        &options.program,
+        "client",
+        &data,
+        std::slice::from_ref(&server),
+    );
     let command = command.arg(file);
     let agent = command.start()?;
     let reload = move || {
@@ -65,7 +69,9 @@ pub async fn under_load(options: &Options, report: &mut Report) -> Result<()> {
         balancer.terminate()?;
         start()
     };
-    during("restart of `tribune lb`", listen, report, restart).await.map(drop)
+    during("restart of `tribune lb`", listen, report, restart)
+        .await
+        .map(drop)
 }
 
 /// Makes a change under load, and reports what the clients saw.
@@ -84,16 +90,35 @@ async fn during<T: Send + 'static>(
     sleep(2 * SETTLE).await;
     is_over.store(true, Relaxed);
     let outcomes: Vec<_> = clients.join_all().await.into_iter().flatten().collect();
-    let refused = outcomes.iter().filter(|(_, outcome)| *outcome == Outcome::Refused);
+    let refused = outcomes
+        .iter()
+        .filter(|(_, outcome)| *outcome == Outcome::Refused);
     let refused: Vec<Instant> = refused.map(|(at, _)| *at).collect();
-    let failed = outcomes.iter().filter(|(_, outcome)| *outcome == Outcome::Failed).count();
-    let gap = refused.iter().max().zip(refused.iter().min()).map(|(end, begin)| *end - *begin);
-    for (what, count) in
-        [("requests", outcomes.len()), ("failed", failed), ("refused", refused.len())]
-    {
-        report.note(format!("{name} under load: {what}"), "", f64::from(u32::try_from(count)?));
+    let failed = outcomes
+        .iter()
+        .filter(|(_, outcome)| *outcome == Outcome::Failed)
+        .count();
+    let gap = refused
+        .iter()
+        .max()
+        .zip(refused.iter().min())
+        .map(|(end, begin)| *end - *begin);
+    for (what, count) in [
+        ("requests", outcomes.len()),
+        ("failed", failed),
+        ("refused", refused.len()),
+    ] {
+        report.note(
+            format!("{name} under load: {what}"),
+            "",
+            f64::from(u32::try_from(count)?),
+        );
     }
-    report.note(format!("{name}: nobody listens for"), "ms", millis(gap.unwrap_or_default()));
+    report.note(
+        format!("{name}: nobody listens for"),
+        "ms",
+        millis(gap.unwrap_or_default()),
+    );
     Ok(changed)
 }
 
@@ -107,7 +132,11 @@ async fn client(balancer: SocketAddr, is_over: Arc<AtomicBool>) -> Vec<(Instant,
         };
         let outcome = match connection {
             Ok(mut connection) => {
-                match connection.ask("GET", "/slow", b"").await.and_then(Answer::good) {
+                match connection
+                    .ask("GET", "/slow", b"")
+                    .await
+                    .and_then(Answer::good)
+                {
                     Ok(answer) => {
                         open = Some(connection).filter(|_| !answer.closes);
                         Outcome::Answered

@@ -37,12 +37,24 @@ pub async fn many(options: &Options, report: &mut Report) -> Result<()> {
         let (origin, routes) = (Server::bare(ANSWER_BYTES)?, options.size(ROUTES));
         let agent_of_one = Server::agent(&options.program, Mode::Dev)?;
         let all_hosts = "*.example.org";
-        register_tagged(&agent_of_one, Tagged { service: "web", host: all_hosts }, origin.http)
-            .await?;
+        register_tagged(
+            &agent_of_one,
+            Tagged {
+                service: "web",
+                host: all_hosts,
+            },
+            origin.http,
+        )
+        .await?;
         let agent_of_many = Server::agent(&options.program, Mode::Dev)?;
         fill_catalog(&agent_of_many, routes, origin.http).await?;
         let start = |agent: &Server| {
-            tribune(&options.program, agent.http, free_address(), &["-routes-from-tags"])
+            tribune(
+                &options.program,
+                agent.http,
+                free_address(),
+                &["-routes-from-tags"],
+            )
         };
         let (with_one, with_many) = (start(&agent_of_one)?, start(&agent_of_many)?);
         let folders = [tempdir()?, tempdir()?];
@@ -53,14 +65,25 @@ pub async fn many(options: &Options, report: &mut Report) -> Result<()> {
         let mut delays = Vec::new();
         for number in routes..routes + options.size(CHANGES) {
             sleep(CHANGE_PAUSE).await;
-            let new = Tagged { service: &service(number), host: &host(number) };
+            let new = Tagged {
+                service: &service(number),
+                host: &host(number),
+            };
             register_tagged(&agent_of_many, new, origin.http).await?;
             delays.push(time_until_routed(&with_many, number).await?);
         }
         delays.sort_unstable();
         let name = format!("{routes} routes: from a registration until its route answers");
-        report.note(format!("{name}, median"), "ms", millis(delays[delays.len() / 2]));
-        report.note(format!("{name}, worst"), "ms", millis(delays[delays.len() - 1]));
+        report.note(
+            format!("{name}, median"),
+            "ms",
+            millis(delays[delays.len() / 2]),
+        );
+        report.note(
+            format!("{name}, worst"),
+            "ms",
+            millis(delays[delays.len() - 1]),
+        );
         Ok(())
     })
     .await
@@ -73,16 +96,37 @@ async fn compare(
     report: &mut Report,
 ) -> Result<()> {
     for balancer in [with_one, with_many] {
-        load::run(balancer.http, CLIENTS, Until::Sent(routes), scattered(routes)).await?;
+        load::run(
+            balancer.http,
+            CLIENTS,
+            Until::Sent(routes),
+            scattered(routes),
+        )
+        .await?;
     }
-    let (one, many) = (format!("{name}, one route"), format!("{name}, {routes} routes"));
+    let (one, many) = (
+        format!("{name}, one route"),
+        format!("{name}, {routes} routes"),
+    );
     for _ in 0..TURNS {
         for (asked, hosts) in [("one host", 1), ("all hosts", routes)] {
             let one_us = cpu_us_each(with_one, VISITS * routes, hosts).await?;
             let many_us = cpu_us_each(with_many, VISITS * routes, hosts).await?;
-            report.note(format!("{one}, {asked}: core time per request"), "µs", one_us);
-            report.note(format!("{many}, {asked}: core time per request"), "µs", many_us);
-            report.note(format!("{many}, {asked}: ratio to one route"), "x", many_us / one_us);
+            report.note(
+                format!("{one}, {asked}: core time per request"),
+                "µs",
+                one_us,
+            );
+            report.note(
+                format!("{many}, {asked}: core time per request"),
+                "µs",
+                many_us,
+            );
+            report.note(
+                format!("{many}, {asked}: ratio to one route"),
+                "x",
+                many_us / one_us,
+            );
         }
     }
     report.note(format!("{one}: memory"), "MB", with_one.rss()? / 1e6);
@@ -119,15 +163,28 @@ async fn fill_catalog(agent: &Server, services: usize, origin: SocketAddr) -> Re
             "Address": origin.ip().to_string(),
             "Service": { "Service": service(number), "Port": origin.port(), "Tags": tags },
         });
-        let (path, body) = ("/v1/catalog/register".to_owned(), body.to_string().into_bytes());
-        Request { method: "PUT", path, body }
+        let (path, body) = (
+            "/v1/catalog/register".to_owned(),
+            body.to_string().into_bytes(),
+        );
+        Request {
+            method: "PUT",
+            path,
+            body,
+        }
     };
-    load::run(agent.http, CLIENTS, Until::Sent(services), registration).await.map(drop)
+    load::run(agent.http, CLIENTS, Until::Sent(services), registration)
+        .await
+        .map(drop)
 }
 
 async fn cpu_us_each(balancer: &Server, requests: usize, hosts: usize) -> Result<f64> {
     let open = load::connect(balancer.http, CLIENTS).await?;
-    Ok(measured_on(balancer, open, Until::Sent(requests), scattered(hosts)).await?.cpu_us_each)
+    Ok(
+        measured_on(balancer, open, Until::Sent(requests), scattered(hosts))
+            .await?
+            .cpu_us_each,
+    )
 }
 
 /// Asks without a pause, so the result includes one connection and one whole request.

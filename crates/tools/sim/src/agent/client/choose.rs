@@ -68,7 +68,10 @@ fn of_kind(what: RequestKind, clients: &mut Clients, model: &Model, rng: &mut Rn
         RequestKind::RegisterAgain => {
             let last = clients.services.get(&service_id(rng)).cloned();
             match last {
-                Some(service) => Desired::Register { service, replace: rng.chance(500) },
+                Some(service) => Desired::Register {
+                    service,
+                    replace: rng.chance(500),
+                },
                 None => register(clients, rng),
             }
         }
@@ -78,7 +81,11 @@ fn of_kind(what: RequestKind, clients: &mut Clients, model: &Model, rng: &mut Rn
             if let Some(check) = again.filter(|_| rng.chance(300)) {
                 return Desired::RegisterCheck(check);
             }
-            let service = if rng.chance(250) { String::new() } else { service_id(rng) };
+            let service = if rng.chance(250) {
+                String::new()
+            } else {
+                service_id(rng)
+            };
             let check = check(clients, check_id(rng), service, rng);
             clients.checks.insert(check.id.clone(), check.clone());
             Desired::RegisterCheck(check)
@@ -97,21 +104,30 @@ fn register(clients: &mut Clients, rng: &mut Rng) -> Desired {
     let id = service_id(rng);
     let count = [0, 1, 1, 1, 2].get(rng.place(5)).copied().unwrap_or(1);
     let checks = (0..count).map(|n| {
-        let id_of_check = if n == 0 { format!("service:{id}") } else { check_id(rng) };
+        let id_of_check = if n == 0 {
+            format!("service:{id}")
+        } else {
+            check_id(rng)
+        };
         check(clients, id_of_check, id.clone(), rng)
     });
     let checks: Vec<DesiredCheck> = checks.collect();
     let service = DesiredService {
         name: rng.pick(&NAMES).copied().unwrap_or("web").to_owned(),
         port: port(rng),
-        tags: (0..rng.below(3)).map(|n| format!("t{n}-{version}")).collect(),
+        tags: (0..rng.below(3))
+            .map(|n| format!("t{n}-{version}"))
+            .collect(),
         tag_override: rng.chance(150),
         version,
         checks,
         id: id.clone(),
     };
     clients.services.insert(id, service.clone());
-    Desired::Register { service, replace: rng.chance(500) }
+    Desired::Register {
+        service,
+        replace: rng.chance(500),
+    }
 }
 
 fn check(clients: &mut Clients, id: String, service: String, rng: &mut Rng) -> DesiredCheck {
@@ -180,13 +196,27 @@ fn ttl(clients: &mut Clients, model: &Model, rng: &mut Rng) -> Desired {
         1 => "as ever".to_owned(),
         _ => format!("said {}", clients.versions),
     };
-    Desired::Ttl { check, status, output }
+    Desired::Ttl {
+        check,
+        status,
+        output,
+    }
 }
 
 fn maintain(service: Option<String>, model: &Model, rng: &mut Rng) -> Desired {
-    let held = model.checks.contains_key(&maintenance_id(service.as_deref()));
-    let enable = if held { rng.chance(200) } else { rng.chance(900) };
-    Desired::Maintain { service, enable, reason: "work".to_owned() }
+    let held = model
+        .checks
+        .contains_key(&maintenance_id(service.as_deref()));
+    let enable = if held {
+        rng.chance(200)
+    } else {
+        rng.chance(900)
+    };
+    Desired::Maintain {
+        service,
+        enable,
+        reason: "work".to_owned(),
+    }
 }
 
 /// The services in the configuration files: two, with one check each.
@@ -239,6 +269,9 @@ fn pick_ms(from: &[u64], rng: &mut Rng) -> Duration {
 /// The TTL checks in the model.
 fn spoken_for(model: &Model) -> Vec<String> {
     let is_ttl = |kind: &Kind| matches!(kind, Kind::Ttl(_));
-    let ids = model.checks.iter().filter(|(_, check)| is_ttl(&check.desired.kind));
+    let ids = model
+        .checks
+        .iter()
+        .filter(|(_, check)| is_ttl(&check.desired.kind));
     ids.map(|(id, _)| id.clone()).collect()
 }

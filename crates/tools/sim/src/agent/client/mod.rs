@@ -70,18 +70,26 @@ fn send(world: &mut World, who: Option<usize>, desired: Desired) -> RequestId {
     world.clients.ops.insert(request, op);
     let way = world.rng.latency.between(Duration::ZERO, WAY_MAX);
     let epoch = world.host.epoch;
-    world.queue.after(way, Event::Agent(epoch, AgentEvent::Request(request)));
+    world
+        .queue
+        .after(way, Event::Agent(epoch, AgentEvent::Request(request)));
     request
 }
 
 /// The content of a request.
 pub fn request_of(world: &World, request: RequestId) -> Option<tribune_agent_core::Request> {
-    world.clients.ops.get(&request).map(|op| op.desired.to_request())
+    world
+        .clients
+        .ops
+        .get(&request)
+        .map(|op| op.desired.to_request())
 }
 
 /// A client stops waiting for an answer. The request remains pending.
 pub fn give_up(world: &mut World, request: RequestId) {
-    let Some(op) = world.clients.ops.get_mut(&request) else { return };
+    let Some(op) = world.clients.ops.get_mut(&request) else {
+        return;
+    };
     op.given_up = true;
     let who = op.who;
     world.stats.count("unknown outcomes", 1);
@@ -115,15 +123,21 @@ pub fn answered(
     result: Result<(), RequestError>,
 ) -> RuleResult {
     let Some(op) = world.clients.ops.remove(&request) else {
-        return hold("every request is answered once", false, || format!("{request:?}"));
+        return hold("every request is answered once", false, || {
+            format!("{request:?}")
+        });
     };
     world.note("answer", request.0, format_args!("{result:?}"));
-    let Some(arrived) = &op.arrived else { return Ok(()) };
+    let Some(arrived) = &op.arrived else {
+        return Ok(());
+    };
     match &result {
         Ok(()) => {
-            hold("answers are right", arrived.expected == Expected::Done, || {
-                format!("{:?} was done", op.desired)
-            })?;
+            hold(
+                "answers are right",
+                arrived.expected == Expected::Done,
+                || format!("{:?} was done", op.desired),
+            )?;
             if arrived.wrote {
                 journal::answered(arrived.seq, world.model.saved)?;
             }
@@ -144,9 +158,11 @@ pub fn answered(
             world.stats.count("answered as not saved", 1);
         }
         Err(error) => {
-            hold("answers are right", arrived.expected == Expected::Refused, || {
-                format!("{:?} was refused: {error}", op.desired)
-            })?;
+            hold(
+                "answers are right",
+                arrived.expected == Expected::Refused,
+                || format!("{:?} was refused: {error}", op.desired),
+            )?;
             world.stats.count("refused", 1);
         }
     }
@@ -165,7 +181,11 @@ fn count(world: &mut World, desired: &Desired) {
         Desired::DeregisterCheck(_) => world.stats.done("removal: check"),
         Desired::Ttl { .. } => world.stats.done("result: TTL report"),
         Desired::Maintain { enable, .. } => {
-            let what = if *enable { "maintenance begun" } else { "maintenance ended" };
+            let what = if *enable {
+                "maintenance begun"
+            } else {
+                "maintenance ended"
+            };
             world.stats.count(what, 1);
         }
         Desired::SyncNow => world.stats.count("requested comparisons", 1),

@@ -20,31 +20,46 @@ pub fn quiet(
 ) -> RuleResult {
     let node = cluster.node();
     let own_node = desired::node();
-    let known =
-        node.as_ref().is_some_and(|row| row.id == own_node.id && row.address == own_node.address);
+    let known = node
+        .as_ref()
+        .is_some_and(|row| row.id == own_node.id && row.address == own_node.address);
     hold(RULE, known, || format!("the node is {node:?}"))?;
-    let mut services: SortedMap<String, _> =
-        cluster.services().into_iter().map(|row| (row.id.to_string(), row)).collect();
+    let mut services: SortedMap<String, _> = cluster
+        .services()
+        .into_iter()
+        .map(|row| (row.id.to_string(), row))
+        .collect();
     if server {
         services.remove(SERVER_SERVICE);
     }
     for (id, shown) in &agent.services {
         let row = services.remove(id);
         let same = row.as_ref().is_some_and(|row| same_service(row, shown));
-        hold(RULE, same, || format!("{shown:?} is in the catalog as {row:?}"))?;
+        hold(RULE, same, || {
+            format!("{shown:?} is in the catalog as {row:?}")
+        })?;
     }
-    hold(RULE, services.is_empty(), || format!("no client registered {services:?}"))?;
-    let mut checks: SortedMap<String, _> =
-        cluster.checks().into_iter().map(|row| (row.id.to_string(), row)).collect();
+    hold(RULE, services.is_empty(), || {
+        format!("no client registered {services:?}")
+    })?;
+    let mut checks: SortedMap<String, _> = cluster
+        .checks()
+        .into_iter()
+        .map(|row| (row.id.to_string(), row))
+        .collect();
     checks.remove(SERF_HEALTH);
     for (id, shown) in &agent.checks {
         let row = checks.remove(id);
         let same = row.as_ref().is_some_and(|row| {
             same_check(row, shown) && (row.output == shown.output || recent(id, &row.output))
         });
-        hold(RULE, same, || format!("{shown:?} is in the catalog as {row:?}"))?;
+        hold(RULE, same, || {
+            format!("{shown:?} is in the catalog as {row:?}")
+        })?;
     }
-    hold(RULE, checks.is_empty(), || format!("no client registered {checks:?}"))
+    hold(RULE, checks.is_empty(), || {
+        format!("no client registered {checks:?}")
+    })
 }
 
 fn same_service(row: &ServiceRow, shown: &ServiceRow) -> bool {

@@ -29,13 +29,22 @@ pub fn says_expired(status: &CheckStatus, output: &str) -> bool {
 
 /// A check has expired.
 pub fn expired(check: &Check, now: Mark) -> RuleResult {
-    let Kind::Ttl(ttl) = check.desired.kind else { return Ok(()) };
+    let Kind::Ttl(ttl) = check.desired.kind else {
+        return Ok(());
+    };
     let silent = check
         .last_report
         .map(|last_report| last_report.mark.most_since(&now) + last_report.head_start);
-    hold(RULE, silent.is_some_and(|silent| silent + SLACK >= ttl), || {
-        format!("{} of {ttl:?} expired after {silent:?}: {check:?}", check.desired.id)
-    })
+    hold(
+        RULE,
+        silent.is_some_and(|silent| silent + SLACK >= ttl),
+        || {
+            format!(
+                "{} of {ttl:?} expired after {silent:?}: {check:?}",
+                check.desired.id
+            )
+        },
+    )
 }
 
 /// Checks that a check without reports has expired in time.
@@ -46,6 +55,9 @@ pub fn overdue(check: &Check, now: &Mark) -> RuleResult {
     let silent = last_report.mark.least_since(now);
     let says = says_expired(&check.status, &check.output);
     hold(RULE, says || silent <= *ttl + LATE, || {
-        format!("{} of {ttl:?} has been silent for {silent:?}: {check:?}", check.desired.id)
+        format!(
+            "{} of {ttl:?} has been silent for {silent:?}: {check:?}",
+            check.desired.id
+        )
     })
 }

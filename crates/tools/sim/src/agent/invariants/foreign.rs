@@ -36,21 +36,34 @@ impl Foreign {
             nodes.push(node.clone());
             checks.extend(catalog.checks_on(&node.node).cloned());
         }
-        Foreign { nodes, services, checks }
+        Foreign {
+            nodes,
+            services,
+            checks,
+        }
     }
 
     /// Compares the rows after a write of the agent.
     pub fn untouched(&self, view: &View, server: bool) -> RuleResult {
         let now = Foreign::of(view, server);
-        hold(RULE, same(&self.nodes, &now.nodes), || differs(&self.nodes, &now.nodes))?;
-        hold(RULE, same(&self.services, &now.services), || differs(&self.services, &now.services))?;
-        hold(RULE, same(&self.checks, &now.checks), || differs(&self.checks, &now.checks))
+        hold(RULE, same(&self.nodes, &now.nodes), || {
+            differs(&self.nodes, &now.nodes)
+        })?;
+        hold(RULE, same(&self.services, &now.services), || {
+            differs(&self.services, &now.services)
+        })?;
+        hold(RULE, same(&self.checks, &now.checks), || {
+            differs(&self.checks, &now.checks)
+        })
     }
 }
 
 fn same<T: PartialEq>(one: &[Arc<T>], other: &[Arc<T>]) -> bool {
     one.len() == other.len()
-        && one.iter().zip(other).all(|(one, other)| Arc::ptr_eq(one, other) || one == other)
+        && one
+            .iter()
+            .zip(other)
+            .all(|(one, other)| Arc::ptr_eq(one, other) || one == other)
 }
 
 fn differs<T: std::fmt::Debug>(before: &[Arc<T>], after: &[Arc<T>]) -> String {

@@ -35,20 +35,28 @@ pub fn answered(
 fn service(id: &str, seq: u64, model: &Model, cluster: &Cluster) -> RuleResult {
     let row = cluster.service(id);
     let Some(expected) = model.services.get(id) else {
-        return hold(RULE, row.is_none(), || format!("{id} is gone, and the catalog has {row:?}"));
+        return hold(RULE, row.is_none(), || {
+            format!("{id} is gone, and the catalog has {row:?}")
+        });
     };
     if expected.changed > seq {
         return Ok(());
     }
-    let version = row.as_ref().and_then(|row| row.meta.as_ref()?.get("v").map(str::to_owned));
+    let version = row
+        .as_ref()
+        .and_then(|row| row.meta.as_ref()?.get("v").map(str::to_owned));
     let is_current = version.as_deref() == Some(expected.desired.version.to_string().as_str());
-    hold(RULE, is_current, || format!("{expected:?} is in the catalog as {row:?}"))
+    hold(RULE, is_current, || {
+        format!("{expected:?} is in the catalog as {row:?}")
+    })
 }
 
 fn check(id: &str, seq: u64, model: &Model, cluster: &Cluster) -> RuleResult {
     let row = cluster.check(id);
     let Some(expected) = model.checks.get(id) else {
-        return hold(RULE, row.is_none(), || format!("{id} is gone, and the catalog has {row:?}"));
+        return hold(RULE, row.is_none(), || {
+            format!("{id} is gone, and the catalog has {row:?}")
+        });
     };
     if expected.changed > seq {
         return Ok(());
@@ -58,5 +66,7 @@ fn check(id: &str, seq: u64, model: &Model, cluster: &Cluster) -> RuleResult {
             && row.service_id.as_str() == expected.desired.service
             && (expected.desired.kind == Kind::Maintenance || row.notes == expected.desired.notes())
     });
-    hold(RULE, is_current, || format!("{expected:?} is in the catalog as {row:?}"))
+    hold(RULE, is_current, || {
+        format!("{expected:?} is in the catalog as {row:?}")
+    })
 }

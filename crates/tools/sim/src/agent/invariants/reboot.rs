@@ -14,9 +14,15 @@ pub fn came_back(model: &Model, shown: &PublishedRows<'_>) -> RuleResult {
     for (id, check) in &model.checks {
         // An alias has no result of its own, and passes if its service has no checks.
         let is_alias = matches!(check.desired.kind, Kind::Alias(_));
-        let is_passing = shown.checks.get(id).is_some_and(|row| row.status == CheckStatus::Passing);
+        let is_passing = shown
+            .checks
+            .get(id)
+            .is_some_and(|row| row.status == CheckStatus::Passing);
         if is_passing && !is_alias {
-            return Err(Violation { rule: RULE, what: format!("the check {id} is passing") });
+            return Err(Violation {
+                rule: RULE,
+                what: format!("the check {id} is passing"),
+            });
         }
     }
     Ok(())

@@ -19,7 +19,9 @@ const LATE: Duration = Duration::from_millis(100);
 /// The agent removed a service because of this check.
 pub fn removed(service: &str, check: Option<&Check>, failed: bool, now: Mark) -> RuleResult {
     let Some(check) = check else {
-        return hold(RULE, false, || format!("{service} is gone, and no check says why"));
+        return hold(RULE, false, || {
+            format!("{service} is gone, and no check says why")
+        });
     };
     let after = check.desired.remove_after;
     let critical = check.removal.map(|removal| removal.from.most_since(&now));
@@ -43,12 +45,18 @@ pub fn failed(check: &Check, now: Mark) -> RuleResult {
 /// Checks that a service without probes was removed in time. With probes, the next failure removes
 /// it.
 pub fn silent(check: &Check, now: &Mark) -> RuleResult {
-    if check.desired.kind.probe().is_some() { Ok(()) } else { overdue(check, now) }
+    if check.desired.kind.probe().is_some() {
+        Ok(())
+    } else {
+        overdue(check, now)
+    }
 }
 
 fn overdue(check: &Check, now: &Mark) -> RuleResult {
     let since = check.removal.and_then(|removal| removal.sure);
-    let (Some(after), Some(since)) = (check.desired.remove_after, since) else { return Ok(()) };
+    let (Some(after), Some(since)) = (check.desired.remove_after, since) else {
+        return Ok(());
+    };
     let critical = since.least_since(now);
     hold(RULE, critical <= after + LATE, || {
         format!("critical for {critical:?} of {after:?}, and still there: {check:?}")

@@ -17,12 +17,18 @@ const REST_SLACK: Duration = Duration::from_secs(1);
 
 /// The agent publishes a state without a cause.
 pub fn invented(what: &str) -> Violation {
-    Violation { rule: INVENTED, what: what.to_owned() }
+    Violation {
+        rule: INVENTED,
+        what: what.to_owned(),
+    }
 }
 
 /// The agent does not publish a registration or result.
 pub fn lost(what: &str) -> Violation {
-    Violation { rule: LOST, what: what.to_owned() }
+    Violation {
+        rule: LOST,
+        what: what.to_owned(),
+    }
 }
 
 /// Compares the published state after an input.
@@ -37,8 +43,12 @@ pub fn begins(alone: bool, check: &str) -> RuleResult {
 
 /// Checks that the next probe is not overdue.
 pub fn rests(check: &Check, now: &Mark) -> RuleResult {
-    let Some(probe) = check.desired.kind.probe() else { return Ok(()) };
+    let Some(probe) = check.desired.kind.probe() else {
+        return Ok(());
+    };
     let rested = check.ran.least_since(now);
     let holds = check.probing.is_some() || rested <= probe.every * 3 / 2 + REST_SLACK;
-    hold(RUNS, holds, || format!("{} has not run for {rested:?}: {check:?}", check.desired.id))
+    hold(RUNS, holds, || {
+        format!("{} has not run for {rested:?}: {check:?}", check.desired.id)
+    })
 }

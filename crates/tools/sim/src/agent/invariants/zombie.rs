@@ -27,7 +27,10 @@ struct RemovedService {
 
 /// The agent publishes a service or check that is not registered.
 pub fn shown(id: &str) -> Violation {
-    Violation { rule: RULE, what: format!("{id} is published, but not registered") }
+    Violation {
+        rule: RULE,
+        what: format!("{id} is published, but not registered"),
+    }
 }
 
 impl Zombies {
@@ -40,7 +43,13 @@ impl Zombies {
     /// A removal was answered. `write` is the number of the agent's last write.
     pub fn answered(&mut self, id: &str, has_catalog_removal: bool, write: u64) {
         self.removed.remove(id);
-        self.gone.insert(id.to_owned(), RemovedService { has_catalog_removal, write });
+        self.gone.insert(
+            id.to_owned(),
+            RemovedService {
+                has_catalog_removal,
+                write,
+            },
+        );
     }
 
     /// The agent has removed a service itself.
@@ -50,11 +59,21 @@ impl Zombies {
 
     /// The changes up to `seq` are saved.
     pub fn saved(&mut self, seq: u64, write: u64) {
-        let saved: Vec<String> =
-            self.removed.iter().filter(|(_, at)| **at <= seq).map(|(id, _)| id.clone()).collect();
+        let saved: Vec<String> = self
+            .removed
+            .iter()
+            .filter(|(_, at)| **at <= seq)
+            .map(|(id, _)| id.clone())
+            .collect();
         for id in saved {
             self.removed.remove(&id);
-            self.gone.insert(id, RemovedService { has_catalog_removal: false, write });
+            self.gone.insert(
+                id,
+                RemovedService {
+                    has_catalog_removal: false,
+                    write,
+                },
+            );
         }
     }
 
@@ -71,10 +90,15 @@ impl Zombies {
     /// A write of the agent was applied. `came` contains the services that it added.
     pub fn written(&self, write: u64, came: &[String]) -> RuleResult {
         let back = came.iter().find(|id| {
-            self.gone.get(*id).is_some_and(|gone| gone.has_catalog_removal || write > gone.write)
+            self.gone
+                .get(*id)
+                .is_some_and(|gone| gone.has_catalog_removal || write > gone.write)
         });
         hold(RULE, back.is_none(), || {
-            format!("{back:?} comes back to the catalog with write {write}: {:?}", self.gone)
+            format!(
+                "{back:?} comes back to the catalog with write {write}: {:?}",
+                self.gone
+            )
         })
     }
 }

@@ -121,7 +121,10 @@ impl Check {
         if self.desired.remove_after.is_none() || self.desired.service.is_empty() {
             return;
         }
-        let removal = self.removal.get_or_insert(Removal { from: now, sure: None });
+        let removal = self.removal.get_or_insert(Removal {
+            from: now,
+            sure: None,
+        });
         if sure && removal.sure.is_none() {
             removal.sure = Some(now);
         }
@@ -149,7 +152,12 @@ impl Check {
             _ => None,
         };
         let is_of_ttl = matches!(self.desired.kind, Kind::Ttl(_));
-        self.states.push_back(Persisted { seq, status: self.status.clone(), until_ms, is_of_ttl });
+        self.states.push_back(Persisted {
+            seq,
+            status: self.status.clone(),
+            until_ms,
+            is_of_ttl,
+        });
     }
 
     /// The disk contains the newest state up to `seq`, or a later one.

@@ -118,11 +118,19 @@ impl Model {
                 self.remove_check(id);
                 known
             }
-            Desired::Ttl { check, status, output } => {
-                run::reported(self, check, status, output, now)
-            }
-            Desired::Maintain { service, enable, reason: _ } => {
-                let known = service.as_ref().is_none_or(|id| self.services.contains_key(id));
+            Desired::Ttl {
+                check,
+                status,
+                output,
+            } => run::reported(self, check, status, output, now),
+            Desired::Maintain {
+                service,
+                enable,
+                reason: _,
+            } => {
+                let known = service
+                    .as_ref()
+                    .is_none_or(|id| self.services.contains_key(id));
                 if known {
                     self.maintain(service.as_deref(), *enable, now);
                 }
@@ -130,14 +138,23 @@ impl Model {
             }
             Desired::SyncNow => true,
         };
-        if known { Expected::Done } else { Expected::Refused }
+        if known {
+            Expected::Done
+        } else {
+            Expected::Refused
+        }
     }
 
     fn register(&mut self, desired: &DesiredService, replace: bool, declared: bool, now: Moment) {
         self.note_service(&desired.id);
         let changed = self.seq;
         let given_tags = desired.tags.clone();
-        let mut service = Service { desired: desired.clone(), given_tags, declared, changed };
+        let mut service = Service {
+            desired: desired.clone(),
+            given_tags,
+            declared,
+            changed,
+        };
         let old = self.services.get(&desired.id);
         if let Some(old) = old.filter(|old| desired.tag_override && old.given_tags == desired.tags)
         {
@@ -150,10 +167,17 @@ impl Model {
             self.put_check(check, declared, now);
         }
         if replace {
-            let keeps =
-                |check: &Check| desired.checks.iter().any(|wanted| wanted.id == check.desired.id);
-            let dropped: Vec<String> =
-                self.checks_of(&desired.id).filter(|check| !keeps(check)).map(Check::id).collect();
+            let keeps = |check: &Check| {
+                desired
+                    .checks
+                    .iter()
+                    .any(|wanted| wanted.id == check.desired.id)
+            };
+            let dropped: Vec<String> = self
+                .checks_of(&desired.id)
+                .filter(|check| !keeps(check))
+                .map(Check::id)
+                .collect();
             for id in dropped {
                 self.remove_check(&id);
             }
@@ -180,7 +204,10 @@ impl Model {
         self.note_check(&desired.id);
         self.touched.insert(Item::Check(desired.id.clone()));
         let mut desired = desired.clone();
-        let port = self.services.get(&desired.service).map(|service| service.desired.port);
+        let port = self
+            .services
+            .get(&desired.service)
+            .map(|service| service.desired.port);
         if let (Kind::ServiceAddress(probe), Some(port)) = (&mut desired.kind, port) {
             probe.port = port;
         }
@@ -263,7 +290,9 @@ impl Model {
 
     /// The checks of a service, or of the node if the id is empty.
     pub fn checks_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Check> {
-        self.checks.values().filter(move |check| check.desired.service == service)
+        self.checks
+            .values()
+            .filter(move |check| check.desired.service == service)
     }
 
     /// The agent takes the tags of a service from the catalog.
@@ -297,13 +326,23 @@ impl Model {
     fn note_service(&mut self, id: &str) {
         let item = Item::Service(id.to_owned());
         let service = self.services.get(id).cloned();
-        self.undo.push_back(Undo { seq: self.seq, item, service, check: None });
+        self.undo.push_back(Undo {
+            seq: self.seq,
+            item,
+            service,
+            check: None,
+        });
     }
 
     fn note_check(&mut self, id: &str) {
         let item = Item::Check(id.to_owned());
         let check = self.checks.get(id).cloned().map(Box::new);
-        self.undo.push_back(Undo { seq: self.seq, item, service: None, check });
+        self.undo.push_back(Undo {
+            seq: self.seq,
+            item,
+            service: None,
+            check,
+        });
     }
 
     /// True if the last request changed the saved registrations.
@@ -321,6 +360,7 @@ impl Model {
             check.forget_states(seq);
         }
         let checks = &self.checks;
-        self.remembered.retain(|id, _| checks.get(id).is_none_or(|check| check.changed > seq));
+        self.remembered
+            .retain(|id, _| checks.get(id).is_none_or(|check| check.changed > seq));
     }
 }

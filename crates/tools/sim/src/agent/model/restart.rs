@@ -79,7 +79,10 @@ pub fn restarted(
     model: &mut Model,
     shown: &PublishedRows<'_>,
     now: Moment,
-    Restart { downtime, clocks_diverged }: Restart,
+    Restart {
+        downtime,
+        clocks_diverged,
+    }: Restart,
 ) -> Result<(), String> {
     let came_back = came_back(model, shown)?;
     for (item, mut was) in came_back {
@@ -111,7 +114,10 @@ pub fn restarted(
     for id in declared {
         if let Some(mut check) = model.checks.remove(&id) {
             if clocks_diverged {
-                check.states.iter_mut().for_each(|kept| kept.until_ms = None);
+                check
+                    .states
+                    .iter_mut()
+                    .for_each(|kept| kept.until_ms = None);
             }
             model.remembered.entry(id).or_default().extend(check.states);
         }
@@ -127,7 +133,10 @@ pub fn restarted(
         }
         if clocks_diverged {
             // The wall clock has changed, so the time of expiry on the disk is unknown.
-            check.states.iter_mut().for_each(|kept| kept.until_ms = None);
+            check
+                .states
+                .iter_mut()
+                .for_each(|kept| kept.until_ms = None);
         }
         reset_old_results(check, downtime, seq);
         model.incarnations += 1;
@@ -149,7 +158,12 @@ fn reset_old_results(check: &mut Check, downtime: Downtime, seq: u64) {
         Downtime::Reboot => check.states.clear(),
     }
     let status = CheckStatus::Critical;
-    check.states.push_front(Persisted { seq, status, until_ms: None, is_of_ttl: false });
+    check.states.push_front(Persisted {
+        seq,
+        status,
+        until_ms: None,
+        is_of_ttl: false,
+    });
 }
 
 /// The states of equal registrations since the last save. If a client removed a check and then
@@ -161,7 +175,9 @@ fn states_of_equals(model: &Model, check: &Check) -> Vec<Persisted> {
             && (&earlier.desired.id, earlier.desired.version)
                 == (&check.desired.id, check.desired.version)
     });
-    equals.flat_map(|equal| equal.states.iter().cloned()).collect()
+    equals
+        .flat_map(|equal| equal.states.iter().cloned())
+        .collect()
 }
 
 /// Finds the restored state of each item that was changed since the last save.
@@ -171,7 +187,8 @@ fn came_back(
 ) -> Result<SortedMap<Item, PastItem>, String> {
     let mut then: SortedMap<Item, PastItem> = SortedMap::new();
     for undo in &model.undo {
-        then.entry(undo.item.clone()).or_insert_with(|| as_now(model, &undo.item));
+        then.entry(undo.item.clone())
+            .or_insert_with(|| as_now(model, &undo.item));
     }
     others_are_there(model, &then, shown)?;
     let mut after = then.clone();
@@ -179,30 +196,46 @@ fn came_back(
     loop {
         let pick = |item: &Item| {
             let (one, other) = (then.get(item)?, after.get(item)?);
-            [one, other].into_iter().find(|was| was.is(item, shown)).cloned()
+            [one, other]
+                .into_iter()
+                .find(|was| was.is(item, shown))
+                .cloned()
         };
-        let picked: Option<SortedMap<Item, PastItem>> =
-            then.keys().map(|item| Some((item.clone(), pick(item)?))).collect();
+        let picked: Option<SortedMap<Item, PastItem>> = then
+            .keys()
+            .map(|item| Some((item.clone(), pick(item)?)))
+            .collect();
         if let Some(picked) = picked {
             return Ok(picked);
         }
-        let Some(seq) = undo.peek().map(|undo| undo.seq) else { break };
+        let Some(seq) = undo.peek().map(|undo| undo.seq) else {
+            break;
+        };
         after = then.clone();
         while let Some(one) = undo.next_if(|undo| undo.seq == seq) {
-            let was = PastItem { service: one.service.clone(), check: one.check.clone() };
+            let was = PastItem {
+                service: one.service.clone(),
+                check: one.check.clone(),
+            };
             then.insert(one.item.clone(), was);
         }
     }
     let items: Vec<&Item> = then.keys().collect();
-    Err(format!("since the last save, {items:?} were never as restored"))
+    Err(format!(
+        "since the last save, {items:?} were never as restored"
+    ))
 }
 
 fn as_now(model: &Model, item: &Item) -> PastItem {
     match item {
-        Item::Service(id) => PastItem { service: model.services.get(id).cloned(), check: None },
-        Item::Check(id) => {
-            PastItem { service: None, check: model.checks.get(id).cloned().map(Box::new) }
-        }
+        Item::Service(id) => PastItem {
+            service: model.services.get(id).cloned(),
+            check: None,
+        },
+        Item::Check(id) => PastItem {
+            service: None,
+            check: model.checks.get(id).cloned().map(Box::new),
+        },
     }
 }
 
@@ -214,7 +247,10 @@ fn others_are_there(
 ) -> Result<(), String> {
     let services = model.services.keys().chain(shown.services.keys());
     let checks = model.checks.keys().chain(shown.checks.keys());
-    let items = services.cloned().map(Item::Service).chain(checks.cloned().map(Item::Check));
+    let items = services
+        .cloned()
+        .map(Item::Service)
+        .chain(checks.cloned().map(Item::Check));
     for item in items.filter(|item| !changed.contains_key(item)) {
         let was = as_now(model, &item);
         if !was.is(&item, shown) {
@@ -250,8 +286,15 @@ pub fn came_back_as(
     } else {
         let one_of = candidates.into_iter().filter(|kept| kept.status == *status);
         let shortest = one_of.reduce(|one, other| {
-            let until_ms = one.until_ms.zip(other.until_ms).map(|(one, other)| one.min(other));
-            Persisted { until_ms, is_of_ttl: one.is_of_ttl || other.is_of_ttl, ..one }
+            let until_ms = one
+                .until_ms
+                .zip(other.until_ms)
+                .map(|(one, other)| one.min(other));
+            Persisted {
+                until_ms,
+                is_of_ttl: one.is_of_ttl || other.is_of_ttl,
+                ..one
+            }
         });
         check.states = shortest.into_iter().collect();
     }
@@ -263,7 +306,9 @@ pub fn came_back_as(
 
 /// After a restart, a part of the TTL may have passed, according to the wall clock.
 pub fn restore_last_report(check: &mut Check, now: Moment) {
-    let Kind::Ttl(ttl) = check.desired.kind else { return };
+    let Kind::Ttl(ttl) = check.desired.kind else {
+        return;
+    };
     let untils: Option<Vec<u64>> = check.candidates.iter().map(|kept| kept.until_ms).collect();
     let earliest = untils.and_then(|untils| untils.into_iter().min());
     let left = earliest.map_or(Duration::ZERO, |until| {

@@ -18,7 +18,10 @@ pub struct LastReport {
 
 impl LastReport {
     pub fn at(mark: Mark) -> LastReport {
-        LastReport { mark, head_start: Duration::ZERO }
+        LastReport {
+            mark,
+            head_start: Duration::ZERO,
+        }
     }
 }
 
@@ -35,7 +38,9 @@ pub struct ProbeOutcome<'a> {
 /// A probe starts. Returns the number of the registration, or 0 if the check was just removed. None
 /// if another probe is running.
 pub fn probing(model: &mut Model, check: &str, probe: u64) -> Option<u64> {
-    let Some(check) = model.checks.get_mut(check) else { return Some(0) };
+    let Some(check) = model.checks.get_mut(check) else {
+        return Some(0);
+    };
     if check.probing.is_some() {
         return None;
     }
@@ -46,11 +51,15 @@ pub fn probing(model: &mut Model, check: &str, probe: u64) -> Option<u64> {
 /// Applies the result of a probe. True if it counts.
 pub fn found(model: &mut Model, found: &ProbeOutcome<'_>, now: Moment) -> bool {
     let seq = model.seq + 1;
-    let Some(check) = model.checks.get_mut(found.check) else { return false };
+    let Some(check) = model.checks.get_mut(found.check) else {
+        return false;
+    };
     if check.incarnation != found.incarnation {
         return false;
     }
-    let Some(probe) = check.desired.kind.probe().copied() else { return false };
+    let Some(probe) = check.desired.kind.probe().copied() else {
+        return false;
+    };
     check.probing = None;
     check.ran = now.mark;
     let failed = !matches!(found.status, CheckStatus::Passing | CheckStatus::Warning);
@@ -86,7 +95,9 @@ pub(super) fn reported(
     now: Moment,
 ) -> bool {
     let seq = model.seq;
-    let Some(check) = model.checks.get_mut(id) else { return false };
+    let Some(check) = model.checks.get_mut(id) else {
+        return false;
+    };
     if !matches!(check.desired.kind, Kind::Ttl(_)) {
         return false;
     }
@@ -107,7 +118,9 @@ pub(super) fn reported(
 pub fn expired(model: &mut Model, id: &str, output: &str, now: Moment) {
     model.seq += 1;
     let seq = model.seq;
-    let Some(check) = model.checks.get_mut(id) else { return };
+    let Some(check) = model.checks.get_mut(id) else {
+        return;
+    };
     check.last_report = None;
     let other = check.set(CheckStatus::Critical, output);
     check.arm(now.mark, true);
@@ -129,6 +142,10 @@ fn judge(check: &mut Check, thresholds: [u32; 3], found: &CheckStatus) -> Option
     if *failures >= until_critical {
         return Some(CheckStatus::Critical);
     }
-    let until_warning = if until_warning == 0 { until_critical } else { until_warning };
+    let until_warning = if until_warning == 0 {
+        until_critical
+    } else {
+        until_warning
+    };
     (*failures >= until_warning).then_some(CheckStatus::Warning)
 }

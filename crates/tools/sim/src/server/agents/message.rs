@@ -30,14 +30,27 @@ pub enum Work {
 impl Work {
     /// The bytes of a request. Identical waiting queries have the same.
     pub fn encode(request: RequestId, action: &Action, waits: bool) -> Bytes {
-        let Action::Read { query, consistency, wait } = action else {
+        let Action::Read {
+            query,
+            consistency,
+            wait,
+        } = action
+        else {
             return [&[WRITE][..], &request.0.to_be_bytes()].concat().into();
         };
-        let kind = if *consistency == Consistency::Consistent { CONSISTENT } else { DEFAULT };
+        let kind = if *consistency == Consistency::Consistent {
+            CONSISTENT
+        } else {
+            DEFAULT
+        };
         let after = wait.filter(|_| waits).map_or(0, |wait| wait.index.0);
-        [&[kind][..], &after.to_be_bytes(), &encode_query(query, &Caller::Anonymous)]
-            .concat()
-            .into()
+        [
+            &[kind][..],
+            &after.to_be_bytes(),
+            &encode_query(query, &Caller::Anonymous),
+        ]
+        .concat()
+        .into()
     }
 
     /// The work of a request; none if its client has gone.
@@ -46,14 +59,28 @@ impl Work {
         let (number, query) = rest.split_first_chunk()?;
         let number = u64::from_be_bytes(*number);
         if *kind == WRITE {
-            return clients.op(RequestId(number)).cloned().map(Box::new).map(Work::Write);
+            return clients
+                .op(RequestId(number))
+                .cloned()
+                .map(Box::new)
+                .map(Work::Write);
         }
         let (query, _) = decode_query(query).ok()?;
         let is_consistent = *kind == CONSISTENT;
-        let consistency =
-            if is_consistent { Consistency::Consistent } else { Consistency::Default };
-        let wait = (number > 0).then_some(Wait { index: Index(number), max: request.remaining });
-        Some(Work::Read(Action::Read { query, consistency, wait }))
+        let consistency = if is_consistent {
+            Consistency::Consistent
+        } else {
+            Consistency::Default
+        };
+        let wait = (number > 0).then_some(Wait {
+            index: Index(number),
+            max: request.remaining,
+        });
+        Some(Work::Read(Action::Read {
+            query,
+            consistency,
+            wait,
+        }))
     }
 }
 

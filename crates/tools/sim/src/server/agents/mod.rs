@@ -75,7 +75,9 @@ fn end(world: &mut World, agent: usize, presence: Presence) {
 pub fn inject_next(world: &mut World) {
     schedule_fault(world);
     let agent = world.rng.gossip.place(world.agents.len());
-    let Some(fault) = world.rng.gossip.pick(&FAULTS).copied() else { return };
+    let Some(fault) = world.rng.gossip.pick(&FAULTS).copied() else {
+        return;
+    };
     if world.agents[agent].presence != Presence::Running {
         return;
     }
@@ -104,7 +106,12 @@ fn start_later(world: &mut World, agent: usize) {
 
 fn leave(world: &mut World, agent: usize, delay: Duration) {
     world.agents[agent].is_leaving = true;
-    gossip::after(world, world.servers.len() + agent, delay, GossipEvent::Leave);
+    gossip::after(
+        world,
+        world.servers.len() + agent,
+        delay,
+        GossipEvent::Leave,
+    );
 }
 
 /// The others know that an agent has left: its process ends.

@@ -39,13 +39,22 @@ pub fn happen(world: &mut World, agent: usize, epoch: u64, event: AgentEvent) ->
         return Ok(());
     }
     if let Some(until) = host.paused_until(now) {
-        world.queue.at(until, Event::Agent { agent, epoch, event });
+        world.queue.at(
+            until,
+            Event::Agent {
+                agent,
+                epoch,
+                event,
+            },
+        );
         return Ok(());
     }
     match event {
         AgentEvent::Tick => {
             let now = world.now();
-            let Some(process) = &mut world.agents[agent].process else { return Ok(()) };
+            let Some(process) = &mut world.agents[agent].process else {
+                return Ok(());
+            };
             if process.tick_at.is_some_and(|at| at > now) {
                 return Ok(());
             }
@@ -54,8 +63,12 @@ pub fn happen(world: &mut World, agent: usize, epoch: u64, event: AgentEvent) ->
         }
         AgentEvent::Arrive(request) => begin(world, agent, request),
         AgentEvent::WaitOver(request) => {
-            let Some(process) = &mut world.agents[agent].process else { return Ok(()) };
-            let Some(ticket) = process.tickets.remove(&request) else { return Ok(()) };
+            let Some(process) = &mut world.agents[agent].process else {
+                return Ok(());
+            };
+            let Some(ticket) = process.tickets.remove(&request) else {
+                return Ok(());
+            };
             step(world, agent, |requests, _| requests.leave(ticket))?;
             // The client gets the current answer.
             send(world, agent, request, false)
@@ -68,9 +81,12 @@ pub fn happen(world: &mut World, agent: usize, epoch: u64, event: AgentEvent) ->
             close(world, agent, id);
             Ok(())
         }
-        AgentEvent::Answered { connection, number, leader, answer } => {
-            answered(world, agent, connection, (number, leader), answer)
-        }
+        AgentEvent::Answered {
+            connection,
+            number,
+            leader,
+            answer,
+        } => answered(world, agent, connection, (number, leader), answer),
     }
 }
 
@@ -79,16 +95,27 @@ pub fn happen(world: &mut World, agent: usize, epoch: u64, event: AgentEvent) ->
 /// # Errors
 /// The first broken rule.
 pub fn set_servers(world: &mut World, agent: usize) -> RuleResult {
-    let OwnCluster { servers, foreign_addresses, .. } = world.agents[agent].cluster.clone();
-    step(world, agent, |requests, now| requests.set_servers(now, servers, &foreign_addresses))
+    let OwnCluster {
+        servers,
+        foreign_addresses,
+        ..
+    } = world.agents[agent].cluster.clone();
+    step(world, agent, |requests, now| {
+        requests.set_servers(now, servers, &foreign_addresses)
+    })
 }
 
 /// A client sends a request.
 fn begin(world: &mut World, agent: usize, request: RequestId) -> RuleResult {
-    let Some(op) = world.clients.op(request) else { return Ok(()) };
+    let Some(op) = world.clients.op(request) else {
+        return Ok(());
+    };
     let wait = match &op.action {
         Action::Write(command) => {
-            let context = LockContext { sent: op.running.clone(), held: Vec::new() };
+            let context = LockContext {
+                sent: op.running.clone(),
+                held: Vec::new(),
+            };
             world.oracle.writes.send(command, context);
             None
         }
@@ -106,7 +133,9 @@ fn begin(world: &mut World, agent: usize, request: RequestId) -> RuleResult {
 
 /// Passes the request of a client to the core.
 fn send(world: &mut World, agent: usize, request: RequestId, waits: bool) -> RuleResult {
-    let Some(op) = world.clients.op(request) else { return Ok(()) };
+    let Some(op) = world.clients.op(request) else {
+        return Ok(());
+    };
     let kind = match &op.action {
         Action::Write(_) => RequestKind::Write,
         _ if waits => RequestKind::Wait,
@@ -114,7 +143,9 @@ fn send(world: &mut World, agent: usize, request: RequestId, waits: bool) -> Rul
     };
     let body = Work::encode(request, &op.action, waits);
     let mut ticket = None;
-    step(world, agent, |requests, now| ticket = Some(requests.begin(now, kind, body, request)))?;
+    step(world, agent, |requests, now| {
+        ticket = Some(requests.begin(now, kind, body, request))
+    })?;
     // It may have failed at once.
     if let (Some(process), Some(ticket)) = (&mut world.agents[agent].process, ticket)
         && world.clients.op(request).is_some()
@@ -131,7 +162,9 @@ fn step(
     change: impl FnOnce(&mut ServerRequests<RequestId>, Duration),
 ) -> RuleResult {
     let clock = world.agents[agent].host.clock(world.now());
-    let Some(process) = &mut world.agents[agent].process else { return Ok(()) };
+    let Some(process) = &mut world.agents[agent].process else {
+        return Ok(());
+    };
     change(&mut process.requests, clock);
     for effect in process.requests.take_effects() {
         carry_out(world, agent, effect)?;
@@ -144,8 +177,12 @@ fn step(
 fn schedule(world: &mut World, agent: usize, clock: Duration) {
     let now = world.now();
     let host = &mut world.agents[agent];
-    let Some(process) = &mut host.process else { return };
-    let Some(deadline) = process.requests.next_deadline() else { return };
+    let Some(process) = &mut host.process else {
+        return;
+    };
+    let Some(deadline) = process.requests.next_deadline() else {
+        return;
+    };
     let delay = host.host.until(deadline.saturating_sub(clock));
     if process.tick_at.is_none_or(|at| at > now + delay) {
         process.tick_at = Some(now + delay);
@@ -155,7 +192,14 @@ fn schedule(world: &mut World, agent: usize, clock: Duration) {
 
 fn after(world: &mut World, agent: usize, delay: Duration, event: AgentEvent) {
     let epoch = world.agents[agent].host.epoch;
-    world.queue.after(delay, Event::Agent { agent, epoch, event });
+    world.queue.after(
+        delay,
+        Event::Agent {
+            agent,
+            epoch,
+            event,
+        },
+    );
 }
 
 fn carry_out(world: &mut World, agent: usize, effect: ServerEffect<RequestId>) -> RuleResult {
@@ -194,7 +238,14 @@ fn connect(world: &mut World, agent: usize, id: ConnectionId, address: SocketAdd
     }
     let epoch = world.servers[server].host.epoch;
     if let Some(process) = &mut world.agents[agent].process {
-        process.connections.insert(id, Connection { server, epoch, is_broken: false });
+        process.connections.insert(
+            id,
+            Connection {
+                server,
+                epoch,
+                is_broken: false,
+            },
+        );
     }
     after(world, agent, delay, AgentEvent::Connected(id));
 }
@@ -212,8 +263,13 @@ fn close(world: &mut World, agent: usize, id: ConnectionId) {
 /// The processes of client agents learn that a server has ended, unless its machine is off.
 pub fn server_gone(world: &mut World, server: usize, end: End) {
     for agent in 0..world.agents.len() {
-        let Some(process) = &world.agents[agent].process else { continue };
-        let lost = process.connections.iter().filter(|(_, connection)| connection.server == server);
+        let Some(process) = &world.agents[agent].process else {
+            continue;
+        };
+        let lost = process
+            .connections
+            .iter()
+            .filter(|(_, connection)| connection.server == server);
         let lost: Vec<ConnectionId> = lost.map(|(id, _)| *id).collect();
         if end != End::PowerLoss && world.network.connects(world.servers.len() + agent, server) {
             for id in lost {
@@ -225,8 +281,12 @@ pub fn server_gone(world: &mut World, server: usize, end: End) {
 }
 
 fn call_alone(world: &mut World, agent: usize, id: ConnectionId, number: u64, work: Work) {
-    let request =
-        SentRequest { number, answered: 0, remaining: Duration::ZERO, body: Default::default() };
+    let request = SentRequest {
+        number,
+        answered: 0,
+        remaining: Duration::ZERO,
+        body: Default::default(),
+    };
     call(world, agent, id, &request, Some(work));
 }
 
@@ -238,37 +298,78 @@ fn call(
     request: &SentRequest,
     work: Option<Work>,
 ) {
-    let Some(Connection { server, epoch, .. }) = passes(world, agent, connection) else { return };
+    let Some(Connection { server, epoch, .. }) = passes(world, agent, connection) else {
+        return;
+    };
     let (own_epoch, Some(process)) = (world.agents[agent].host.epoch, &world.agents[agent].process)
     else {
         return;
     };
-    let SentRequest { number, answered, .. } = *request;
-    let origin = Origin { process: process.process, sequence: number, answered };
-    let call = Call { agent, epoch: own_epoch, connection, origin };
+    let SentRequest {
+        number, answered, ..
+    } = *request;
+    let origin = Origin {
+        process: process.process,
+        sequence: number,
+        answered,
+    };
+    let call = Call {
+        agent,
+        epoch: own_epoch,
+        connection,
+        origin,
+    };
     if let Some(work) = work {
         let delay = world.network.stream_delay();
         let event = ServerEvent::OfAgent(Box::new(AgentRequest { call, work }));
-        world.queue.after(delay, Event::Server { server, epoch, event });
+        world.queue.after(
+            delay,
+            Event::Server {
+                server,
+                epoch,
+                event,
+            },
+        );
     }
 }
 
 /// The connection, if a message passes it now.
 fn passes(world: &mut World, agent: usize, id: ConnectionId) -> Option<Connection> {
     let machine = world.servers.len() + agent;
-    let connection = world.agents[agent].process.as_mut()?.connections.get_mut(&id)?;
+    let connection = world.agents[agent]
+        .process
+        .as_mut()?
+        .connections
+        .get_mut(&id)?;
     connection.is_broken |= !world.network.connects(machine, connection.server);
     (!connection.is_broken).then_some(*connection)
 }
 
 /// A server answers a request.
 pub fn reply(world: &mut World, call: Call, leader: u64, answer: ServerAnswer) {
-    let Call { agent, epoch, connection, origin } = call;
+    let Call {
+        agent,
+        epoch,
+        connection,
+        origin,
+    } = call;
     if world.agents[agent].host.epoch == epoch && passes(world, agent, connection).is_some() {
         let delay = world.network.stream_delay();
         let number = origin.sequence;
-        let event = AgentEvent::Answered { connection, number, leader, answer };
-        world.queue.after(delay, Event::Agent { agent, epoch, event });
+        let event = AgentEvent::Answered {
+            connection,
+            number,
+            leader,
+            answer,
+        };
+        world.queue.after(
+            delay,
+            Event::Agent {
+                agent,
+                epoch,
+                event,
+            },
+        );
     }
 }
 
@@ -280,7 +381,9 @@ fn answered(
     (number, leader): (u64, u64),
     answer: ServerAnswer,
 ) -> RuleResult {
-    let Some(process) = &mut world.agents[agent].process else { return Ok(()) };
+    let Some(process) = &mut world.agents[agent].process else {
+        return Ok(());
+    };
     if !process.connections.contains_key(&connection) {
         return Ok(());
     }
@@ -303,11 +406,17 @@ fn answered(
             }
         }
     })?;
-    let Some((found, response)) = found else { return Ok(()) };
+    let Some((found, response)) = found else {
+        return Ok(());
+    };
     for caller in found.callers {
         // Another server may have carried it out too, so an error says nothing.
         let is_unknown = found.is_uncertain && matches!(response, Response::Refused);
-        let response = if is_unknown { Response::Unknown } else { response.clone() };
+        let response = if is_unknown {
+            Response::Unknown
+        } else {
+            response.clone()
+        };
         deliver(world, agent, caller, response)?;
     }
     Ok(())
@@ -318,13 +427,22 @@ fn deliver(world: &mut World, agent: usize, request: RequestId, response: Respon
     if let Some(process) = &mut world.agents[agent].process {
         process.tickets.remove(&request);
     }
-    let Some(op) = world.clients.op(request) else { return Ok(()) };
+    let Some(op) = world.clients.op(request) else {
+        return Ok(());
+    };
     match (&op.action, &response) {
         (Action::Write(command), Response::Refused) => world.oracle.writes.refuse(command)?,
         (Action::Write(_), Response::Wrote(outcome)) => {
             answers::record_outcome(world, request, outcome)?
         }
-        (Action::Read { wait: Some(wait), query, .. }, Response::Read(answer)) => {
+        (
+            Action::Read {
+                wait: Some(wait),
+                query,
+                ..
+            },
+            Response::Read(answer),
+        ) => {
             let is_right = !op.must_pass_index || answer.index >= wait.index;
             hold("an index never goes back", is_right, || {
                 format!(

@@ -23,7 +23,12 @@ pub fn accept(world: &mut World, server: usize, request: AgentRequest) -> Option
             end(world, |other| {
                 let number = other.origin.sequence;
                 (other.agent, other.epoch, other.connection, number)
-                    == (call.agent, call.epoch, call.connection, call.origin.sequence)
+                    == (
+                        call.agent,
+                        call.epoch,
+                        call.connection,
+                        call.origin.sequence,
+                    )
             });
             return None;
         }
@@ -38,11 +43,22 @@ pub fn report_status(world: &mut World, server: usize) {
     let (leader, server_epoch) = (leader_of(world, server), world.servers[server].host.epoch);
     let mut calls = Vec::new();
     for (agent, machine) in world.agents.iter().enumerate() {
-        let Some(process) = &machine.process else { continue };
-        let origin = Origin { process: process.process, sequence: 0, answered: 0 };
+        let Some(process) = &machine.process else {
+            continue;
+        };
+        let origin = Origin {
+            process: process.process,
+            sequence: 0,
+            answered: 0,
+        };
         for (id, connection) in &process.connections {
             if (connection.server, connection.epoch) == (server, server_epoch) {
-                calls.push(Call { agent, epoch: machine.host.epoch, connection: *id, origin });
+                calls.push(Call {
+                    agent,
+                    epoch: machine.host.epoch,
+                    connection: *id,
+                    origin,
+                });
             }
         }
     }
@@ -54,11 +70,12 @@ pub fn report_status(world: &mut World, server: usize) {
 /// A server has carried out a request of a client agent.
 pub fn done(world: &mut World, op: &PendingRequest, call: Call, response: Response) {
     let answer = match (&op.action, response) {
-        (Action::Read { wait: Some(wait), .. }, Response::Read(answer))
-            if answer.index <= wait.index =>
-        {
-            ServerAnswer::Unchanged
-        }
+        (
+            Action::Read {
+                wait: Some(wait), ..
+            },
+            Response::Read(answer),
+        ) if answer.index <= wait.index => ServerAnswer::Unchanged,
         (_, response) => ServerAnswer::Response(response),
     };
     let leader = leader_of(world, op.machine);
@@ -77,5 +94,8 @@ pub fn end(world: &mut World, is_over: impl Fn(&Call) -> bool) {
 }
 
 fn leader_of(world: &World, server: usize) -> u64 {
-    world.servers[server].process.as_ref().map_or(0, |process| process.access.role.get().leader)
+    world.servers[server]
+        .process
+        .as_ref()
+        .map_or(0, |process| process.access.role.get().leader)
 }

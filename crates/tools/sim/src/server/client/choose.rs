@@ -151,15 +151,26 @@ fn of_kind(kind: Kind, memory: &mut Memory, number: u64, rng: &mut Rng) -> Actio
 fn watch(watcher: usize, index: Index, rng: &mut Rng) -> Action {
     let number = watcher as u64;
     let query = match number % 6 {
-        0 => Query::Kv(KvQuery::Get(Key::from(format!("hot/{:02}", number % HOT).as_str()))),
+        0 => Query::Kv(KvQuery::Get(Key::from(
+            format!("hot/{:02}", number % HOT).as_str(),
+        ))),
         1 => Query::Kv(KvQuery::List(Key::from("lock/"))),
-        2 => Query::Kv(KvQuery::Keys { prefix: Key::from("cold/"), separator: b"/".to_vec() }),
+        2 => Query::Kv(KvQuery::Keys {
+            prefix: Key::from("cold/"),
+            separator: b"/".to_vec(),
+        }),
         3 => Query::Session(SessionQuery::List),
         4 => Query::Kv(KvQuery::Get(Key::from("never/there"))),
-        _ => Query::Kv(KvQuery::List(Key::from(format!("cold/{}/", number % FOLDERS).as_str()))),
+        _ => Query::Kv(KvQuery::List(Key::from(
+            format!("cold/{}/", number % FOLDERS).as_str(),
+        ))),
     };
     let max = rng.between(Duration::from_secs(1), Duration::from_secs(60));
-    Action::Read { query, consistency: consistency(rng), wait: Some(Wait { index, max }) }
+    Action::Read {
+        query,
+        consistency: consistency(rng),
+        wait: Some(Wait { index, max }),
+    }
 }
 
 fn create(number: u64, rng: &mut Rng) -> Action {
@@ -170,7 +181,11 @@ fn create(number: u64, rng: &mut Rng) -> Action {
         name: number.to_string(),
         node: NODE.into(),
         lock_delay_ns: delay_ms * 1_000_000,
-        behavior: if rng.chance(200) { Behavior::Delete } else { Behavior::Release },
+        behavior: if rng.chance(200) {
+            Behavior::Delete
+        } else {
+            Behavior::Release
+        },
         ttl: format!("{ttl_ms}ms"),
         ttl_ms,
         ..SessionCreate::default()
@@ -187,14 +202,21 @@ fn txn(memory: &Memory, number: u64, rng: &mut Rng) -> TxnCommand {
             (0..3, _) => KvOp::Write(KvCommand::Set(set(hot(rng), number, rng))),
             (3..5, _) => KvOp::Write(KvCommand::Set(set(cold(rng), number, rng))),
             (5..7, _) => KvOp::Write(KvCommand::Cas(set(seen, number, rng), index)),
-            (7, _) => KvOp::GetOr(MissingKv { key: any_hot(rng), ..MissingKv::default() }),
+            (7, _) => KvOp::GetOr(MissingKv {
+                key: any_hot(rng),
+                ..MissingKv::default()
+            }),
             (8, _) => KvOp::CheckIndex(seen, index),
-            (9, Some(held)) => {
-                KvOp::Write(KvCommand::Lock(set(lock(rng), number, rng), held.id.to_string()))
-            }
+            (9, Some(held)) => KvOp::Write(KvCommand::Lock(
+                set(lock(rng), number, rng),
+                held.id.to_string(),
+            )),
             (10, Some(held)) => {
                 let key = memory.locks.first().cloned().unwrap_or_else(|| lock(rng));
-                KvOp::Write(KvCommand::Unlock(set(key, number, rng), held.id.to_string()))
+                KvOp::Write(KvCommand::Unlock(
+                    set(key, number, rng),
+                    held.id.to_string(),
+                ))
             }
             (11, _) => KvOp::GetTree(folder(rng)),
             _ => KvOp::Write(KvCommand::Delete(cold(rng))),
@@ -206,7 +228,11 @@ fn txn(memory: &Memory, number: u64, rng: &mut Rng) -> TxnCommand {
 }
 
 fn read(query: KvQuery, rng: &mut Rng) -> Action {
-    Action::Read { query: Query::Kv(query), consistency: consistency(rng), wait: None }
+    Action::Read {
+        query: Query::Kv(query),
+        consistency: consistency(rng),
+        wait: None,
+    }
 }
 
 fn consistency(rng: &mut Rng) -> Consistency {
@@ -219,8 +245,11 @@ fn consistency(rng: &mut Rng) -> Consistency {
 
 /// A key with a version that the client has seen, or with 0 for a key that does not exist.
 fn version(memory: &Memory, rng: &mut Rng) -> (Key, Index) {
-    let hot: Vec<_> =
-        memory.versions.iter().filter(|(key, _)| key.as_bytes().starts_with(b"hot/")).collect();
+    let hot: Vec<_> = memory
+        .versions
+        .iter()
+        .filter(|(key, _)| key.as_bytes().starts_with(b"hot/"))
+        .collect();
     match rng.pick(&hot) {
         Some((key, index)) => ((*key).clone(), **index),
         None => (self::hot(rng), Index(0)),
@@ -229,9 +258,17 @@ fn version(memory: &Memory, rng: &mut Rng) -> (Key, Index) {
 
 fn set(key: Key, number: u64, rng: &mut Rng) -> KvSet {
     let mut value = number.to_string().into_bytes();
-    let more = if rng.chance(LONG_VALUE_PER_MILLE) { 8192 } else { 64 };
+    let more = if rng.chance(LONG_VALUE_PER_MILLE) {
+        8192
+    } else {
+        64
+    };
     value.resize(value.len() + rng.place(more), b'.');
-    KvSet { key, value: value.into(), flags: number % 3 }
+    KvSet {
+        key,
+        value: value.into(),
+        flags: number % 3,
+    }
 }
 
 fn hot(rng: &mut Rng) -> Key {

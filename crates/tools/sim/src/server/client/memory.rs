@@ -63,7 +63,10 @@ impl Memory {
     }
 
     pub fn watcher(number: usize) -> Memory {
-        Memory { watches: Some(number), ..Memory::default() }
+        Memory {
+            watches: Some(number),
+            ..Memory::default()
+        }
     }
 
     /// True while the client waits for an answer.
@@ -151,7 +154,11 @@ impl Memory {
             (Command::Session(SessionCommand::Create(create)), Outcome::SessionCreated(id)) => {
                 let ttl = (create.ttl_ms > 0).then_some(Duration::from_millis(create.ttl_ms));
                 let renew = next_renewal(ttl, now, rng);
-                self.session = Some(OwnSession { id: *id, ttl, renew });
+                self.session = Some(OwnSession {
+                    id: *id,
+                    ttl,
+                    renew,
+                });
                 self.locks.clear();
                 return Some((*id, sent, ttl));
             }

@@ -45,10 +45,18 @@ pub fn pending(world: &World) -> impl Iterator<Item = &PendingRequest> {
 
 /// The blocking queries of clients that a change of a row has ended, as the leader knows.
 pub fn due_waits(world: &World) -> Vec<RequestId> {
-    let leader = world.leader().and_then(|leader| world.servers[leader].process.as_ref());
-    let Some(view) = leader.map(|process| process.access.view()) else { return Vec::new() };
+    let leader = world
+        .leader()
+        .and_then(|leader| world.servers[leader].process.as_ref());
+    let Some(view) = leader.map(|process| process.access.view()) else {
+        return Vec::new();
+    };
     let is_due = |op: &PendingRequest| match &op.action {
-        Action::Read { query, wait: Some(wait), .. } if op.call.is_none() => {
+        Action::Read {
+            query,
+            wait: Some(wait),
+            ..
+        } if op.call.is_none() => {
             let body = view.answer(query, &Rights::All).body;
             let is_new = |row: &Arc<KvRow>| row.modify_index > wait.index;
             matches!(&body, Body::Kv(KvBody::Rows(rows)) if rows.iter().any(is_new))
@@ -78,7 +86,9 @@ pub fn step(world: &mut World, who: usize) {
         return;
     }
     let now = world.now();
-    let Some(memory) = world.clients.list.get_mut(who) else { return };
+    let Some(memory) = world.clients.list.get_mut(who) else {
+        return;
+    };
     if memory.waits() {
         return;
     }
@@ -86,8 +96,10 @@ pub fn step(world: &mut World, who: usize) {
     let action = choose::action(memory, number, now, &mut world.rng.clients);
     let is_operator = who == 0 && world.setup.has_restores;
     let (operator, rng) = (&mut world.clients.operator, &mut world.rng.clients);
-    let (is_in_standby, has_faults) =
-        (world.oracle.model().is_in_standby, now < world.setup.duration);
+    let (is_in_standby, has_faults) = (
+        world.oracle.model().is_in_standby,
+        now < world.setup.duration,
+    );
     let of_operator = || {
         operator::change_of_mode(is_in_standby, has_faults, rng)
             .or_else(|| operator::action(operator, &world.servers, number, rng))
@@ -95,7 +107,11 @@ pub fn step(world: &mut World, who: usize) {
     let action = is_operator.then(of_operator).flatten().unwrap_or(action);
     // Clients may ask any server.
     let servers = world.servers.len();
-    let server = if servers == 1 { 0 } else { world.rng.clients.place(servers) };
+    let server = if servers == 1 {
+        0
+    } else {
+        world.rng.clients.place(servers)
+    };
     let mut machine = server;
     if !world.agents.is_empty() && may_use_agent(&action) && world.rng.clients.chance(500) {
         machine = servers + world.rng.clients.place(world.agents.len());
@@ -110,7 +126,9 @@ pub fn step(world: &mut World, who: usize) {
         world.queue.after(delay, Event::Client(who));
         return;
     }
-    let Some(memory) = world.clients.list.get_mut(who) else { return };
+    let Some(memory) = world.clients.list.get_mut(who) else {
+        return;
+    };
     memory.sends(&action);
     let knows_index = !memory.index_is_stale;
     world.clients.next = number;
@@ -118,15 +136,29 @@ pub fn step(world: &mut World, who: usize) {
     before_sending(world, &action);
     let watches = matches!(&action, Action::Read { wait: Some(_), .. });
     let must_pass_index = knows_index && !action.is_stale();
-    let op = PendingRequest { must_pass_index, ..new_request(world, who, machine, action) };
-    world.note("request", number, format_args!("{who} to {machine}: {:?}", op.action));
+    let op = PendingRequest {
+        must_pass_index,
+        ..new_request(world, who, machine, action)
+    };
+    world.note(
+        "request",
+        number,
+        format_args!("{who} to {machine}: {:?}", op.action),
+    );
     world.clients.ops.insert(request, op);
     let way = world.rng.latency.between(Duration::ZERO, WAY_MAX);
     match machine.checked_sub(servers) {
         None => world.server_after(machine, way, ServerEvent::Arrive(request)),
         Some(agent) => {
             let (epoch, event) = (world.agents[agent].host.epoch, AgentEvent::Arrive(request));
-            world.queue.after(way, Event::Agent { agent, epoch, event });
+            world.queue.after(
+                way,
+                Event::Agent {
+                    agent,
+                    epoch,
+                    event,
+                },
+            );
         }
     }
     if !watches {
@@ -168,7 +200,9 @@ fn before_sending(world: &mut World, action: &Action) {
 
 /// A client stops waiting for a response. The request remains pending.
 pub fn give_up(world: &mut World, request: RequestId) {
-    let Some(op) = world.clients.ops.get_mut(&request) else { return };
+    let Some(op) = world.clients.ops.get_mut(&request) else {
+        return;
+    };
     op.given_up = true;
     let who = op.who;
     world.stats.count(UNKNOWN, 1);
@@ -180,7 +214,11 @@ pub fn give_up(world: &mut World, request: RequestId) {
 
 /// Closes all connections to a server or a client agent that has died.
 pub fn machine_gone(world: &mut World, machine: Machine) {
-    let lost: Vec<_> = world.clients.ops.extract_if(.., |_, op| op.machine == machine).collect();
+    let lost: Vec<_> = world
+        .clients
+        .ops
+        .extract_if(.., |_, op| op.machine == machine)
+        .collect();
     for (_, op) in lost {
         if op.given_up || op.call.is_some() {
             continue;
@@ -196,20 +234,27 @@ pub fn machine_gone(world: &mut World, machine: Machine) {
 
 /// Delivers a response to its client.
 pub fn receive(world: &mut World, request: RequestId, response: Response) {
-    let Some(op) = world.clients.ops.remove(&request) else { return };
+    let Some(op) = world.clients.ops.remove(&request) else {
+        return;
+    };
     world.note("learn", request.0, format_args!("{response:?}"));
     if let Some(call) = op.call {
         return serving::done(world, &op, call, response);
     }
     world.clients.operator.receive(&op.action, &response);
-    world.rules.answered.receive(world.queue.now(), &op, &response);
+    world
+        .rules
+        .answered
+        .receive(world.queue.now(), &op, &response);
     match &response {
         Response::Refused => world.stats.count(REFUSED, 1),
         Response::Unknown => world.stats.count(UNKNOWN, 1),
         _ => count(world, &op),
     }
     let now = world.queue.now();
-    let Some(memory) = world.clients.list.get_mut(op.who) else { return };
+    let Some(memory) = world.clients.list.get_mut(op.who) else {
+        return;
+    };
     if let Some((id, sent, ttl)) = memory.update(&op, &response, now, &mut world.rng.clients) {
         world.rules.lock.sure(id, sent, ttl);
     }
@@ -223,7 +268,9 @@ pub fn receive(world: &mut World, request: RequestId, response: Response) {
 
 /// Schedules the next request of a client.
 fn think(world: &mut World, who: usize) {
-    let Some(memory) = world.clients.list.get(who) else { return };
+    let Some(memory) = world.clients.list.get(who) else {
+        return;
+    };
     let mean = memory.think(world.setup.think);
     let delay = world.rng.clients.around(mean);
     world.queue.after(delay, Event::Client(who));
@@ -232,7 +279,10 @@ fn think(world: &mut World, who: usize) {
 fn count(world: &mut World, op: &PendingRequest) {
     let (what, contended) = match &op.action {
         Action::Read { wait: Some(_), .. } => ("read: blocking query", false),
-        Action::Read { query: Query::Kv(KvQuery::Get(_)), .. } => ("read: get", false),
+        Action::Read {
+            query: Query::Kv(KvQuery::Get(_)),
+            ..
+        } => ("read: get", false),
         Action::Read { .. } => ("read: list", false),
         Action::Renew(_) => ("session renew", false),
         Action::Write(Command::Session(SessionCommand::Create(_))) => ("session create", false),
@@ -252,18 +302,24 @@ fn count(world: &mut World, op: &PendingRequest) {
         Action::Write(_) => ("other write", false),
     };
     world.stats.done(what);
-    world.stats.count("of them compare or lock", u64::from(contended));
+    world
+        .stats
+        .count("of them compare or lock", u64::from(contended));
 }
 
 /// A request that is sent now.
 pub fn new_request(world: &World, who: usize, machine: Machine, action: Action) -> PendingRequest {
     let floor_version = match &action {
-        Action::Read { query: Query::Kv(KvQuery::Get(key)), .. } if !world.setup.has_restores => {
-            world.rules.history.newest(key)
-        }
+        Action::Read {
+            query: Query::Kv(KvQuery::Get(key)),
+            ..
+        } if !world.setup.has_restores => world.rules.history.newest(key),
         _ => Index(0),
     };
-    let running = world.servers.iter().filter(|server| server.process.is_some());
+    let running = world
+        .servers
+        .iter()
+        .filter(|server| server.process.is_some());
     PendingRequest {
         who,
         machine,

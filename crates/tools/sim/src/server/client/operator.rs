@@ -69,7 +69,10 @@ pub(super) fn action(
     if operator.commands.is_empty() && rng.chance(BEGINS_PER_MILLE) {
         let view = rng.pick(servers)?.process.as_ref()?.access.view();
         // Before its first session, the cluster may lack the node that sessions need.
-        view.sessions().iter().next().filter(|_| view.system().level >= LEVEL_BACKUP)?;
+        view.sessions()
+            .iter()
+            .next()
+            .filter(|_| view.system().level >= LEVEL_BACKUP)?;
         let mut rows = Vec::new();
         view.backup_rows().for_each(|row| row.put(&mut rows));
         operator.backups.push((view.index(), rows.into()));
@@ -78,10 +81,16 @@ pub(super) fn action(
         let size = rows.len() / (1 + rng.place(PARTS_MAX)) + 1;
         for (offset, part) in (0..).step_by(size).zip(rows.chunks(size)) {
             let bytes = rows.slice_ref(part);
-            operator.commands.push_back(BackupCommand::Part { id, offset, bytes });
+            operator
+                .commands
+                .push_back(BackupCommand::Part { id, offset, bytes });
         }
         let (bytes, scope) = (rows.len() as u64, RestoreScope::All(*index));
-        operator.commands.push_back(BackupCommand::Finish { id, bytes, scope });
+        operator
+            .commands
+            .push_back(BackupCommand::Finish { id, bytes, scope });
     }
-    Some(Action::Write(Command::Backup(operator.commands.front()?.clone())))
+    Some(Action::Write(Command::Backup(
+        operator.commands.front()?.clone(),
+    )))
 }

@@ -15,14 +15,24 @@ use crate::server::setup::Machine;
 #[derive(Clone, Debug)]
 pub enum Action {
     Write(Command),
-    Read { query: Query, consistency: Consistency, wait: Option<Wait> },
+    Read {
+        query: Query,
+        consistency: Consistency,
+        wait: Option<Wait>,
+    },
     Renew(SessionId),
 }
 
 impl Action {
     /// True for a read that may return old data.
     pub fn is_stale(&self) -> bool {
-        matches!(self, Action::Read { consistency: Consistency::Stale, .. })
+        matches!(
+            self,
+            Action::Read {
+                consistency: Consistency::Stale,
+                ..
+            }
+        )
     }
 }
 
@@ -56,7 +66,12 @@ pub struct PendingRequest {
 impl PendingRequest {
     /// The same as the work of a server for a client agent.
     pub fn passed_on(self, server: usize, call: Call) -> PendingRequest {
-        PendingRequest { machine: server, call: Some(call), given_up: false, ..self }
+        PendingRequest {
+            machine: server,
+            call: Some(call),
+            given_up: false,
+            ..self
+        }
     }
 }
 

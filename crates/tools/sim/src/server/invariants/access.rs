@@ -9,11 +9,18 @@ use crate::violation::{RuleResult, hold};
 
 /// The token of the clients in the world with this seed.
 pub fn caller(seed: u64) -> Caller {
-    if seed.is_multiple_of(3) { "root".into() } else { Caller::Anonymous }
+    if seed.is_multiple_of(3) {
+        "root".into()
+    } else {
+        Caller::Anonymous
+    }
 }
 
 pub fn write(seed: u64) -> Write {
-    Write { caller: caller(seed), ..Source::Http.into() }
+    Write {
+        caller: caller(seed),
+        ..Source::Http.into()
+    }
 }
 
 pub fn resolver(seed: u64) -> Resolver {
@@ -27,5 +34,7 @@ pub fn resolver(seed: u64) -> Resolver {
 
 pub fn is_allowed(error: Option<&ClusterError>) -> RuleResult {
     let is_denied = matches!(error, Some(ClusterError::Denied(_)));
-    hold("access", !is_denied, || format!("the management token gets {error:?}"))
+    hold("access", !is_denied, || {
+        format!("the management token gets {error:?}")
+    })
 }

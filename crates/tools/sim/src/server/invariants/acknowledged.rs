@@ -24,7 +24,10 @@ impl Acknowledged {
     /// All faults are over, and a server has published this log index.
     pub fn quiet(&self, published: u64) -> RuleResult {
         hold(RULE, published >= self.0, || {
-            format!("a server is at {published}, clients were answered up to {}", self.0)
+            format!(
+                "a server is at {published}, clients were answered up to {}",
+                self.0
+            )
         })
     }
 }

@@ -45,14 +45,19 @@ impl Answers {
 
     /// A server gets into trouble.
     pub fn begin(&mut self, trouble: Trouble) {
-        *self = Answers { trouble: Some(trouble), ..Answers::default() };
+        *self = Answers {
+            trouble: Some(trouble),
+            ..Answers::default()
+        };
     }
 
     /// A leader starts to hand over. While most disks are bad, no server is doing better.
     pub fn hands_over(&self, why: HandOver) -> RuleResult {
-        hold("a leader hands over only to a server that is doing better", !self.is_shared(), || {
-            format!("{why:?} during {:?}", self.trouble)
-        })
+        hold(
+            "a leader hands over only to a server that is doing better",
+            !self.is_shared(),
+            || format!("{why:?} during {:?}", self.trouble),
+        )
     }
 
     /// A client gets a response.
@@ -71,10 +76,15 @@ impl Answers {
         pending: impl Iterator<Item = &'a PendingRequest>,
     ) -> RuleResult {
         let late = pending.into_iter().find(|op| self.is_late(now, op));
-        let failed = self.failed.take().or_else(|| late.map(|op| format!("no answer: {op:?}")));
+        let failed = self
+            .failed
+            .take()
+            .or_else(|| late.map(|op| format!("no answer: {op:?}")));
         let trouble = self.trouble.take();
         self.ended_at = Some(now);
-        hold(RULE, failed.is_none(), || format!("{trouble:?}: {}", failed.unwrap_or_default()))
+        hold(RULE, failed.is_none(), || {
+            format!("{trouble:?}: {}", failed.unwrap_or_default())
+        })
     }
 
     fn is_shared(&self) -> bool {
@@ -91,7 +101,9 @@ impl Answers {
     }
 
     fn is_late(&self, now: Duration, op: &PendingRequest) -> bool {
-        let since = self.trouble.map_or(now, |trouble| trouble.since.max(op.sent));
+        let since = self
+            .trouble
+            .map_or(now, |trouble| trouble.since.max(op.sent));
         self.counts(op) && now.saturating_sub(since) > ANSWERED_AFTER
     }
 }

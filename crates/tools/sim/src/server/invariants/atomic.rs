@@ -18,6 +18,9 @@ pub fn found(entry: &LogEntry, given: Option<&LogEntry>) -> RuleResult {
             given.term,
             given.data.len()
         ),
-        None => format!("entry {} of term {} was never given", entry.index, entry.term),
+        None => format!(
+            "entry {} of term {} was never given",
+            entry.index, entry.term
+        ),
     })
 }

@@ -40,20 +40,30 @@ impl History {
     pub fn read(&mut self, row: &KvRow, floor: Index, is_stale: bool) -> RuleResult {
         let (key, index) = (row.key_owned(), row.modify_index);
         hold(RULE, index >= floor, || {
-            format!("{key} was read at version {}, {} had been read before", index.0, floor.0)
+            format!(
+                "{key} was read at version {}, {} had been read before",
+                index.0, floor.0
+            )
         })?;
         if !is_stale {
             let newest = self.newest.entry(key.clone()).or_default();
             *newest = (*newest).max(index);
         }
-        let seen = self.contents.entry((key, index)).or_insert_with(|| Row::from(row));
-        hold(RULE, seen.same(row), || format!("a version has two contents: {seen:?} and {row:?}"))
+        let seen = self
+            .contents
+            .entry((key, index))
+            .or_insert_with(|| Row::from(row));
+        hold(RULE, seen.same(row), || {
+            format!("a version has two contents: {seen:?} and {row:?}")
+        })
     }
 
     /// A conditional write of a client replaced a version.
     pub fn replaced(&mut self, key: &Key, version: Index) -> RuleResult {
         let fresh = version.0 == 0 || self.replaced.insert((key.clone(), version));
-        hold(RULE, fresh, || format!("version {} of {key} was replaced twice", version.0))
+        hold(RULE, fresh, || {
+            format!("version {} of {key} was replaced twice", version.0)
+        })
     }
 }
 
@@ -65,13 +75,17 @@ pub fn wrote(at: u64, expected: &Expected, outcome: &Outcome) -> RuleResult {
         (Expected::Txn(expected), Outcome::Txn(outcome)) => expected.same(outcome),
         (Expected::Txn(_), _) => false,
     };
-    hold(RULE, same, || format!("the outcome of entry {at} is {outcome:?}, expected {expected:?}"))
+    hold(RULE, same, || {
+        format!("the outcome of entry {at} is {outcome:?}, expected {expected:?}")
+    })
 }
 
 /// Checks the log index of a read. `floor` is the highest index that any client knew when the read
 /// began.
 pub fn fresh(at: u64, floor: u64) -> RuleResult {
-    hold(RULE, at >= floor, || format!("a read stands on {at}, it began when {floor} was known"))
+    hold(RULE, at >= floor, || {
+        format!("a read stands on {at}, it began when {floor} was known")
+    })
 }
 
 /// Compares the rows of an answer with the model's rows after the same entry.
@@ -102,16 +116,27 @@ pub fn agrees(query: &Query, body: &Body, model: ModelAt<'_>) -> RuleResult {
             Query::Kv(KvQuery::Get(key)) => model.row(key),
             _ => None,
         };
-        format!("at {} {query:?} was answered {body:?}; expected {row:?}", model.at)
+        format!(
+            "at {} {query:?} was answered {body:?}; expected {row:?}",
+            model.at
+        )
     })
 }
 
 /// Compares a whole state with the model after the same entry.
 pub fn same_state(view: &View, model: ModelAt<'_>) -> RuleResult {
     let all = Query::Kv(KvQuery::List(Key::default()));
-    agrees(&all, &view.answer(&all, &tribune_state::Rights::All).body, model)?;
+    agrees(
+        &all,
+        &view.answer(&all, &tribune_state::Rights::All).body,
+        model,
+    )?;
     let all = Query::Session(SessionQuery::List);
-    agrees(&all, &view.answer(&all, &tribune_state::Rights::All).body, model)
+    agrees(
+        &all,
+        &view.answer(&all, &tribune_state::Rights::All).body,
+        model,
+    )
 }
 
 fn same_rows<'a>(
@@ -136,7 +161,11 @@ fn names(model: ModelAt<'_>, prefix: &Key, separator: &[u8]) -> Vec<Key> {
         let start = prefix.as_bytes().len();
         let beyond = bytes.get(start..).unwrap_or_default();
         let cut = (!separator.is_empty())
-            .then(|| beyond.windows(separator.len()).position(|part| part == separator))
+            .then(|| {
+                beyond
+                    .windows(separator.len())
+                    .position(|part| part == separator)
+            })
             .flatten()
             .map_or(bytes.len(), |at| start + at + separator.len());
         let name = Key::from(bytes.get(..cut).unwrap_or_default());

@@ -34,18 +34,26 @@ impl Indexes {
     ) -> RuleResult {
         let Answer { index, at, .. } = *answer;
         hold(RULE, asked.is_none_or(|asked| index >= asked), || {
-            format!("{query:?} was asked past {asked:?} and answered at {}", index.0)
+            format!(
+                "{query:?} was asked past {asked:?} and answered at {}",
+                index.0
+            )
         })?;
         let Some(last) = self.0.get_mut(query) else {
             self.0.insert(query.clone(), LastAnswer { index, body, at });
             return Ok(());
         };
         hold(RULE, index >= last.index, || {
-            format!("{query:?} was answered at {} and then at {}", last.index.0, index.0)
+            format!(
+                "{query:?} was answered at {} and then at {}",
+                last.index.0, index.0
+            )
         })?;
-        hold("an index names one answer", index > last.index || body == last.body, || {
-            format!("{query:?} has two answers at {}", index.0)
-        })?;
+        hold(
+            "an index names one answer",
+            index > last.index || body == last.body,
+            || format!("{query:?} has two answers at {}", index.0),
+        )?;
         *last = LastAnswer { index, body, at };
         Ok(())
     }
@@ -55,7 +63,10 @@ impl Indexes {
         for (query, last) in self.0.iter().filter(|(_, last)| last.at <= view.at()) {
             let index = view.answer(query, &Rights::All).index;
             hold(RULE, index >= last.index, || {
-                format!("{query:?} was answered at {} and is now at {}", last.index.0, index.0)
+                format!(
+                    "{query:?} was answered at {} and is now at {}",
+                    last.index.0, index.0
+                )
             })?;
         }
         Ok(())

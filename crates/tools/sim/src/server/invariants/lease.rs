@@ -12,12 +12,16 @@ const LEASE_MAX: Duration = Duration::from_millis(500);
 
 /// A server begins to lead. `others` is the number of other servers that lead with a lease.
 pub fn begins(others: usize) -> RuleResult {
-    hold(RULE, others == 0, || format!("{others} other servers still answer default reads"))
+    hold(RULE, others == 0, || {
+        format!("{others} other servers still answer default reads")
+    })
 }
 
 /// A server votes this long after its start. It does not know whose lease it confirmed before.
 pub fn votes(since_start: Duration) -> RuleResult {
-    hold(RULE, since_start >= LEASE_MAX, || format!("a vote {since_start:?} after the start"))
+    hold(RULE, since_start >= LEASE_MAX, || {
+        format!("a vote {since_start:?} after the start")
+    })
 }
 
 /// Checks a default read that was not confirmed. `idle` is the time since the last step of the

@@ -88,7 +88,9 @@ impl Locks {
     /// A client acquired a lock. The answer of a slow server may come after the end of the session.
     pub fn granted(&mut self, key: &Key, id: SessionId, now: Duration) -> RuleResult {
         let is_sure = |id: &SessionId| {
-            self.sure.get(id).is_some_and(|until| until.is_none_or(|until| until > now))
+            self.sure
+                .get(id)
+                .is_some_and(|until| until.is_none_or(|until| until > now))
         };
         if !is_sure(&id) {
             return Ok(());
@@ -108,12 +110,22 @@ impl Locks {
         session: SessionId,
         keys: &[Key],
         delay_ms: u64,
-        RunningTime { running: from, gaps }: RunningTime,
+        RunningTime {
+            running: from,
+            gaps,
+        }: RunningTime,
     ) {
         let to = from + Duration::from_millis(delay_ms);
         for key in keys {
             let slack = Duration::ZERO;
-            let delay = Delay { session, from, to, gaps, slack, is_lost: false };
+            let delay = Delay {
+                session,
+                from,
+                to,
+                gaps,
+                slack,
+                is_lost: false,
+            };
             self.delays.insert((server, key.clone()), delay);
         }
     }
@@ -130,11 +142,22 @@ impl Locks {
         for key in keys {
             let known = self.delays.get(&(leader, key.clone())).copied();
             let is_comparable = |delay: &Delay| !delay.is_lost && delay.gaps == leader_time.gaps;
-            let Some(known) = known.filter(is_comparable) else { continue };
+            let Some(known) = known.filter(is_comparable) else {
+                continue;
+            };
             let left = known.to.saturating_sub(leader_time.running);
-            let RunningTime { running: from, gaps } = time;
+            let RunningTime {
+                running: from,
+                gaps,
+            } = time;
             let slack = left / 5 + GAP_GAIN;
-            let delay = Delay { from, to: from + left, gaps, slack, ..known };
+            let delay = Delay {
+                from,
+                to: from + left,
+                gaps,
+                slack,
+                ..known
+            };
             self.delays.insert((server, key.clone()), delay);
         }
     }
@@ -149,7 +172,9 @@ impl Locks {
         given: RunningTime,
     ) -> RuleResult {
         let delay = self.delays.get(&(leader, key.clone()));
-        let Some(delay) = delay.filter(|delay| !delay.is_lost) else { return Ok(()) };
+        let Some(delay) = delay.filter(|delay| !delay.is_lost) else {
+            return Ok(());
+        };
         let RunningTime { running, gaps } = given;
         let sent = context.sent[leader].running;
         let gaps = u32::try_from(gaps.saturating_sub(delay.gaps)).unwrap_or(u32::MAX);
@@ -168,9 +193,14 @@ impl Locks {
     /// was sent at this running time of each server.
     pub fn may_refuse(&self, key: &Key, sent: &[RunningTime]) -> bool {
         sent.iter().enumerate().any(|(server, time)| {
-            let known = self.delays.get(&(server, key.clone())).map(|delay| delay.to);
+            let known = self
+                .delays
+                .get(&(server, key.clone()))
+                .map(|delay| delay.to);
             let replayed = self.restarts.get(&server).map(|at| *at + DELAY_MAX);
-            known.max(replayed).is_some_and(|end| time.running < end + REFUSAL_SLACK)
+            known
+                .max(replayed)
+                .is_some_and(|end| time.running < end + REFUSAL_SLACK)
         })
     }
 
@@ -178,7 +208,10 @@ impl Locks {
     /// be wrong, so they may end early, or begin again.
     pub fn restarted(&mut self, server: usize, time: RunningTime) {
         self.restarts.insert(server, time.running);
-        let of_server = self.delays.iter_mut().filter(|((owner, _), _)| *owner == server);
+        let of_server = self
+            .delays
+            .iter_mut()
+            .filter(|((owner, _), _)| *owner == server);
         of_server.for_each(|(_, delay)| delay.is_lost = true);
     }
 }

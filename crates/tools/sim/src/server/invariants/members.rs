@@ -7,7 +7,12 @@ use super::{RuleResult, hold};
 
 /// A server knows these members. The servers with the Raft ids `running` run.
 pub fn settled(server: usize, members: &Members, running: &[u64]) -> RuleResult {
-    let Members { voters, learners, old_voters, .. } = members;
+    let Members {
+        voters,
+        learners,
+        old_voters,
+        ..
+    } = members;
     let are_equal = voters.len() == running.len() && running.iter().all(|id| voters.contains(id));
     hold(
         "the servers are the members",

@@ -31,7 +31,10 @@ pub fn failed(world: &World, observer: Machine, name: &str) -> RuleResult {
     let mut others = (0..world.nodes.len()).filter(|other| addresses::name(world, *other) == name);
     let is_false = is_calm && runs_long(observer) && others.any(runs_long);
     hold("no agent fails without a fault", !is_false, || {
-        format!("{} takes {name} for failed", addresses::name(world, observer))
+        format!(
+            "{} takes {name} for failed",
+            addresses::name(world, observer)
+        )
     })
 }
 
@@ -55,13 +58,17 @@ pub fn quiet(world: &World, view: &View) -> RuleResult {
             Presence::Gone => health != Some(&CheckStatus::Passing),
             Presence::Left => view.catalog().node(&name.as_str().into()).is_none(),
         };
-        hold(RULE, is_right, || format!("{name} is {presence:?}, and its health {health:?}"))?;
+        hold(RULE, is_right, || {
+            format!("{name} is {presence:?}, and its health {health:?}")
+        })?;
     }
     // Servers that were replaced.
     for node in view.catalog().all_nodes().map(|row| row.node.as_str()) {
         let is_known = node == NODE || known.iter().any(|(name, _)| name == node);
         let is_alive = health(node).is_some_and(|check| check.status == CheckStatus::Passing);
-        hold(RULE, is_known || !is_alive, || format!("{node} is gone, and its health passes"))?;
+        hold(RULE, is_known || !is_alive, || {
+            format!("{node} is gone, and its health passes")
+        })?;
     }
     Ok(())
 }

@@ -70,13 +70,20 @@ impl Resources {
         for effect in effects {
             match effect {
                 Effect::Append(batch) => {
-                    bytes += batch.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+                    bytes += batch
+                        .entries
+                        .iter()
+                        .map(|entry| entry.data.len())
+                        .sum::<usize>();
                 }
                 Effect::Publish(published) => {
                     events += published.events.len();
                     applied = published.view.at().0.saturating_sub(before);
                 }
-                Effect::Reply { result: Ok(Outcome::Txn(outcome)), .. } => {
+                Effect::Reply {
+                    result: Ok(Outcome::Txn(outcome)),
+                    ..
+                } => {
                     let results = outcome.results.len();
                     hold(RULE, results <= RESULTS_MAX, || {
                         format!("a write returns {results} rows")
@@ -85,16 +92,22 @@ impl Resources {
                 _ => {}
             }
         }
-        hold(RULE, bytes <= STEP_BYTES_MAX, || format!("one step gives the disk {bytes} bytes"))?;
+        hold(RULE, bytes <= STEP_BYTES_MAX, || {
+            format!("one step gives the disk {bytes} bytes")
+        })?;
         let entries = usize::try_from(applied).unwrap_or(usize::MAX);
         let are_few = events <= entries * EVENTS_PER_ENTRY_MAX;
-        hold(RULE, are_few, || format!("{applied} entries cause {events} events"))
+        hold(RULE, are_few, || {
+            format!("{applied} entries cause {events} events")
+        })
     }
 
     /// Checks the size of the cache and of the waiting queries.
     pub fn holds(&self, access: &LocalServer<RequestId>) -> RuleResult {
         let answers = access.answers.borrow().bytes();
-        hold(RULE, answers <= ANSWERS_BYTES_MAX, || format!("kept answers hold {answers} bytes"))?;
+        hold(RULE, answers <= ANSWERS_BYTES_MAX, || {
+            format!("kept answers hold {answers} bytes")
+        })?;
         let waiters = access.waiters.borrow();
         let (waiting, bytes) = (waiters.count(), waiters.query_bytes());
         hold(RULE, bytes <= waiting * QUERY_BYTES_MAX, || {
@@ -107,12 +120,19 @@ impl Resources {
     pub fn recovered(&self, recovered: &RecoveredLog, snapshot_entries: u64) -> RuleResult {
         let entries = recovered.entries.len() as u64;
         let bytes: usize = recovered.entries.iter().map(|entry| entry.data.len()).sum();
-        let state_bytes = recovered.snapshot.as_ref().map_or(0, |(_, file)| file.file_bytes());
+        let state_bytes = recovered
+            .snapshot
+            .as_ref()
+            .map_or(0, |(_, file)| file.file_bytes());
         let is_bounded = self.snapshot_failed
             || bytes as u64 <= state_bytes
             || entries <= REPLAY_MAX * snapshot_entries;
-        hold(RULE, is_bounded, || format!("a restart reads {entries} entries"))?;
+        hold(RULE, is_bounded, || {
+            format!("a restart reads {entries} entries")
+        })?;
         let is_bounded = self.snapshot_failed || bytes <= REPLAY_BYTES_MAX;
-        hold(RULE, is_bounded, || format!("a restart reads {bytes} bytes of entries"))
+        hold(RULE, is_bounded, || {
+            format!("a restart reads {bytes} bytes of entries")
+        })
     }
 }

@@ -22,7 +22,8 @@ pub struct Sessions {
 impl Sessions {
     /// A session was created or restored. The end of its earlier life may still be in the log.
     pub fn begun(&mut self, id: SessionId, ttl_ms: u64, time: Arc<[RunningTime]>) {
-        self.live.insert(id, (self.ended.remove(&id).unwrap_or(time), ttl_ms));
+        self.live
+            .insert(id, (self.ended.remove(&id).unwrap_or(time), ttl_ms));
     }
 
     /// A renewal was acknowledged that was sent at this time.
@@ -40,7 +41,9 @@ impl Sessions {
         leader: usize,
         time: &[RunningTime],
     ) -> RuleResult {
-        let Some((since, ttl_ms)) = self.live.remove(&id) else { return Ok(()) };
+        let Some((since, ttl_ms)) = self.live.remove(&id) else {
+            return Ok(());
+        };
         let lived = time[leader].running.saturating_sub(since[leader].running);
         self.ended.insert(id, since);
         let ttl = Duration::from_millis(ttl_ms);
@@ -52,6 +55,8 @@ impl Sessions {
     /// After a long time without renewals, no session with a TTL may remain.
     pub fn quiet(&self) -> RuleResult {
         let left = self.live.iter().find(|(_, (_, ttl_ms))| *ttl_ms > 0);
-        hold(RULE, left.is_none(), || format!("it has not ended: {left:?}"))
+        hold(RULE, left.is_none(), || {
+            format!("it has not ended: {left:?}")
+        })
     }
 }

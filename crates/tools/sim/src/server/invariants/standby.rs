@@ -7,6 +7,11 @@ use super::{RuleResult, hold};
 
 /// The entry with this index is committed in standby.
 pub fn committed(at: u64, command: &Command) -> RuleResult {
-    let changes_data = matches!(command, Command::Kv(_) | Command::Session(_) | Command::Txn(_));
-    hold("no write is applied in standby", !changes_data, || format!("entry {at} is {command:?}"))
+    let changes_data = matches!(
+        command,
+        Command::Kv(_) | Command::Session(_) | Command::Txn(_)
+    );
+    hold("no write is applied in standby", !changes_data, || {
+        format!("entry {at} is {command:?}")
+    })
 }

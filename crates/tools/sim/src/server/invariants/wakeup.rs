@@ -61,7 +61,11 @@ impl Wakeups {
     /// The server may skip an announcement only if it would wake nobody.
     pub fn published(&mut self, is_scheduled: bool, view: &View) -> RuleResult {
         self.is_scheduled |= is_scheduled;
-        if self.is_scheduled { Ok(()) } else { self.announced(view) }
+        if self.is_scheduled {
+            Ok(())
+        } else {
+            self.announced(view)
+        }
     }
 
     /// Checks that no announcement is overdue at this running time.
@@ -90,19 +94,26 @@ impl Wakeups {
 
     /// Checks all waiting queries, regardless of the changes.
     pub fn quiet(&self, view: &View) -> RuleResult {
-        self.waiting.values().try_for_each(|(query, index)| awake(view, query, *index))
+        self.waiting
+            .values()
+            .try_for_each(|(query, index)| awake(view, query, *index))
     }
 }
 
 /// Checks that no query is left of those that a change should have ended some time ago.
 pub fn reached(left: Option<&PendingRequest>) -> RuleResult {
-    hold("a change reaches the client", left.is_none(), || format!("it still waits: {left:?}"))
+    hold("a change reaches the client", left.is_none(), || {
+        format!("it still waits: {left:?}")
+    })
 }
 
 fn awake(view: &View, query: &Query, index: Index) -> RuleResult {
     let answer = view.answer(query, &Rights::All);
     hold("no lost wake-up", answer.index <= index, || {
-        format!("{query:?} waits past {}, and its answer is at {}", index.0, answer.index.0)
+        format!(
+            "{query:?} waits past {}, and its answer is at {}",
+            index.0, answer.index.0
+        )
     })
 }
 

@@ -76,12 +76,14 @@ impl Keys {
                 }
                 Outcome::Flag(holds)
             }
-            KvCommand::Lock(set, session) => {
-                locked(self.lock(at, set, find(sessions, session), changes), session)
-            }
-            KvCommand::Unlock(set, session) => {
-                locked(self.unlock(at, set, find(sessions, session), changes), session)
-            }
+            KvCommand::Lock(set, session) => locked(
+                self.lock(at, set, find(sessions, session), changes),
+                session,
+            ),
+            KvCommand::Unlock(set, session) => locked(
+                self.unlock(at, set, find(sessions, session), changes),
+                session,
+            ),
             KvCommand::Delete(key) => {
                 self.delete(key, changes);
                 Outcome::Flag(true)
@@ -113,14 +115,19 @@ impl Keys {
         changes: &mut Vec<Change>,
     ) -> Result<(), NotLocked> {
         let id = session.ok_or(NotLocked::NoSession)?;
-        let (holder, count) =
-            self.rows.get(&set.key).map_or((None, 0), |row| (row.session, row.lock_index));
+        let (holder, count) = self
+            .rows
+            .get(&set.key)
+            .map_or((None, 0), |row| (row.session, row.lock_index));
         match holder {
             Some(holder) if holder != id => return Err(NotLocked::OwnSession),
             Some(_) => self.put(at, set, Some(id), count, changes),
             None => {
                 self.put(at, set, Some(id), count + 1, changes);
-                changes.push(Change::Locked { key: set.key.clone(), session: id });
+                changes.push(Change::Locked {
+                    key: set.key.clone(),
+                    session: id,
+                });
             }
         }
         Ok(())
@@ -191,7 +198,13 @@ impl Keys {
             modify_index: old.map_or(at, |row| row.modify_index),
         };
         if old != Some(&row) {
-            self.rows.insert(set.key.clone(), Row { modify_index: at, ..row });
+            self.rows.insert(
+                set.key.clone(),
+                Row {
+                    modify_index: at,
+                    ..row
+                },
+            );
             changes.push(Change::Key(set.key.clone()));
         }
     }

@@ -65,7 +65,11 @@ pub enum Change {
     /// A session began.
     Begun { id: SessionId, ttl_ms: u64 },
     /// A session ended and released these keys.
-    Ended { id: SessionId, released: Vec<Key>, lock_delay_ms: u64 },
+    Ended {
+        id: SessionId,
+        released: Vec<Key>,
+        lock_delay_ms: u64,
+    },
     /// A session acquired a lock.
     Locked { key: Key, session: SessionId },
 }
@@ -125,12 +129,17 @@ impl Model {
         };
         self.restores.sessions.insert(create.id, session.clone());
         self.sessions.insert(create.id, session);
-        changes.push(Change::Begun { id: create.id, ttl_ms: create.ttl_ms });
+        changes.push(Change::Begun {
+            id: create.id,
+            ttl_ms: create.ttl_ms,
+        });
         Expected::Outcome(Outcome::SessionCreated(create.id))
     }
 
     fn end(&mut self, at: u64, id: SessionId, changes: &mut Vec<Change>) {
-        let Some(session) = self.sessions.remove(&id) else { return };
+        let Some(session) = self.sessions.remove(&id) else {
+            return;
+        };
         let rows = &mut self.keys.rows;
         let released: Vec<Key> = rows
             .iter()
@@ -146,6 +155,10 @@ impl Model {
             }
             changes.push(Change::Key(key.clone()));
         }
-        changes.push(Change::Ended { id, released, lock_delay_ms: session.lock_delay_ms });
+        changes.push(Change::Ended {
+            id,
+            released,
+            lock_delay_ms: session.lock_delay_ms,
+        });
     }
 }

@@ -43,7 +43,11 @@ impl Past {
                     versions.push((at, keys.rows.get(key).cloned()));
                 }
                 Change::Begun { id, ttl_ms } => {
-                    let life = Life { begun: at, ended: u64::MAX, ttl_ms: *ttl_ms };
+                    let life = Life {
+                        begun: at,
+                        ended: u64::MAX,
+                        ttl_ms: *ttl_ms,
+                    };
                     self.sessions.entry(*id).or_default().push(life);
                 }
                 Change::Ended { id, .. } => {
@@ -65,9 +69,16 @@ impl Past {
     /// True if another session held a key at some time from the entry `from` on.
     pub fn was_held(&self, key: &Key, from: u64, own_session: &str) -> bool {
         let versions = self.keys.get(key).map(Vec::as_slice).unwrap_or_default();
-        let first = versions.partition_point(|(at, _)| *at <= from).saturating_sub(1);
-        let holders = versions.iter().skip(first).filter_map(|(_, row)| row.as_ref()?.session);
-        holders.into_iter().any(|holder| holder.to_string() != own_session)
+        let first = versions
+            .partition_point(|(at, _)| *at <= from)
+            .saturating_sub(1);
+        let holders = versions
+            .iter()
+            .skip(first)
+            .filter_map(|(_, row)| row.as_ref()?.session);
+        holders
+            .into_iter()
+            .any(|holder| holder.to_string() != own_session)
     }
 }
 

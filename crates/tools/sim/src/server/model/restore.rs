@@ -23,8 +23,14 @@ pub(super) fn run(
     command: &BackupCommand,
     changes: &mut Vec<Change>,
 ) -> Expected {
-    let Restores { staged, finished, .. } = &mut model.restores;
-    let mut take = |id: &u64| staged.take_if(|(staged, _)| staged == id).map(|(_, bytes)| bytes);
+    let Restores {
+        staged, finished, ..
+    } = &mut model.restores;
+    let mut take = |id: &u64| {
+        staged
+            .take_if(|(staged, _)| staged == id)
+            .map(|(_, bytes)| bytes)
+    };
     match command {
         BackupCommand::Part { id, .. } | BackupCommand::Finish { id, .. }
             if *finished == Some(*id) => {}
@@ -33,7 +39,11 @@ pub(super) fn run(
             have if have < *offset => return Expected::Any,
             have => *staged = Some((*id, have.max(offset + bytes.len() as u64))),
         },
-        BackupCommand::Finish { id, bytes, scope: RestoreScope::All(index) } => {
+        BackupCommand::Finish {
+            id,
+            bytes,
+            scope: RestoreScope::All(index),
+        } => {
             if take(id) != Some(*bytes) {
                 return Expected::Any;
             }
@@ -47,15 +57,37 @@ pub(super) fn run(
 
 fn go_back(model: &mut Model, to: u64, changes: &mut Vec<Change>) {
     let (saved, all) = (model.past.at(to), Default::default());
-    let rows = saved.under(&all).map(|(key, row)| (key.clone(), row.clone())).collect_map();
-    let sessions = saved.sessions().map(|(id, _)| (id, model.restores.sessions[&id].clone()));
+    let rows = saved
+        .under(&all)
+        .map(|(key, row)| (key.clone(), row.clone()))
+        .collect_map();
+    let sessions = saved
+        .sessions()
+        .map(|(id, _)| (id, model.restores.sessions[&id].clone()));
     for (id, session) in replace(&mut model.sessions, sessions.collect_map()) {
-        let held = model.keys.rows.iter().filter(|(_, row)| row.session == Some(id));
+        let held = model
+            .keys
+            .rows
+            .iter()
+            .filter(|(_, row)| row.session == Some(id));
         let lost = held.filter(|(key, _)| rows.get(*key).is_none_or(|row| row.session != Some(id)));
         let released = lost.map(|(key, _)| key.clone()).collect();
-        changes.push(Change::Ended { id, released, lock_delay_ms: session.lock_delay_ms });
+        changes.push(Change::Ended {
+            id,
+            released,
+            lock_delay_ms: session.lock_delay_ms,
+        });
     }
-    changes.extend(saved.sessions().map(|(id, ttl_ms)| Change::Begun { id, ttl_ms }));
-    changes.extend(rows.keys().chain(model.keys.rows.keys()).cloned().map(Change::Key));
+    changes.extend(
+        saved
+            .sessions()
+            .map(|(id, ttl_ms)| Change::Begun { id, ttl_ms }),
+    );
+    changes.extend(
+        rows.keys()
+            .chain(model.keys.rows.keys())
+            .cloned()
+            .map(Change::Key),
+    );
     model.keys.rows = rows;
 }

@@ -21,15 +21,17 @@ impl ModelTxn {
         let failed: Vec<usize> = outcome.errors.iter().map(|(n, _)| *n).collect();
         failed == self.failed
             && outcome.results.len() == self.rows.len()
-            && self.rows.iter().zip(&outcome.results).all(|((key, row), result)| {
-                match (row, result) {
+            && self
+                .rows
+                .iter()
+                .zip(&outcome.results)
+                .all(|((key, row), result)| match (row, result) {
                     (Some(row), TxnResult::Kv(found)) => {
                         found.key() == key.as_bytes() && row.same(found)
                     }
                     (None, TxnResult::NoKv(found)) => found.key == *key,
                     _ => false,
-                }
-            })
+                })
     }
 }
 
@@ -43,13 +45,20 @@ pub(super) fn run(
 ) -> ModelTxn {
     let refused = |op: &TxnOp| matches!(op, TxnOp::Refused(_));
     let mut outcome = ModelTxn {
-        failed: (0..ops.len()).filter(|n| ops.get(*n).is_some_and(refused)).collect(),
+        failed: (0..ops.len())
+            .filter(|n| ops.get(*n).is_some_and(refused))
+            .collect(),
         rows: Vec::new(),
     };
     if !outcome.failed.is_empty() {
         return outcome;
     }
-    let mut trial = Trial { at, keys: keys.clone(), sessions, changes: Vec::new() };
+    let mut trial = Trial {
+        at,
+        keys: keys.clone(),
+        sessions,
+        changes: Vec::new(),
+    };
     for (n, op) in ops.iter().enumerate() {
         let done = match op {
             TxnOp::Kv(op) => trial.op(op, &mut outcome.rows),
@@ -79,7 +88,12 @@ struct Trial<'a> {
 impl Trial<'_> {
     /// True if the operation succeeds.
     fn op(&mut self, op: &KvOp, rows: &mut Vec<(Key, Option<Row>)>) -> bool {
-        let Trial { at, keys, sessions, changes } = self;
+        let Trial {
+            at,
+            keys,
+            sessions,
+            changes,
+        } = self;
         let key = match op {
             KvOp::Write(command) => {
                 if keys.apply(*at, sessions, command, changes) != Outcome::Flag(true) {
@@ -96,7 +110,10 @@ impl Trial<'_> {
                 return true;
             }
             KvOp::GetTree(prefix) => {
-                rows.extend(keys.under(prefix).map(|(k, row)| (k.clone(), Some(row.clone()))));
+                rows.extend(
+                    keys.under(prefix)
+                        .map(|(k, row)| (k.clone(), Some(row.clone()))),
+                );
                 return true;
             }
             KvOp::CheckIndex(key, index) if keys.modify_index(key) == index.0 && index.0 > 0 => key,

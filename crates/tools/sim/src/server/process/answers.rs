@@ -15,7 +15,9 @@ use crate::server::world::World;
 
 /// A server begins to lead. Its state must be at least as new as any that it had before.
 pub fn leads(world: &mut World, server: usize) -> RuleResult {
-    let Some(process) = &world.servers[server].process else { return Ok(()) };
+    let Some(process) = &world.servers[server].process else {
+        return Ok(());
+    };
     let view = process.access.view();
     world.servers[server].rules.index.again(&view)?;
     history::same_state(&view, world.oracle.model().past.at(view.at().0))
@@ -29,8 +31,17 @@ pub fn read(
     at: u64,
     answer: &Answer,
 ) -> RuleResult {
-    let Some(op) = world.clients.op(request) else { return Ok(()) };
-    let Action::Read { query, wait, consistency } = &op.action else { return Ok(()) };
+    let Some(op) = world.clients.op(request) else {
+        return Ok(());
+    };
+    let Action::Read {
+        query,
+        wait,
+        consistency,
+    } = &op.action
+    else {
+        return Ok(());
+    };
     let stale = *consistency == Consistency::Stale;
     if !stale {
         history::fresh(at, op.floor_at)?;
@@ -43,11 +54,17 @@ pub fn read(
     if process.as_ref().is_some_and(|process| {
         process.access.role.get().caught_up && at <= process.access.view().at().0
     }) {
-        rules.index.answered(query, asked, answer, fingerprint(&answer.body))?;
+        rules
+            .index
+            .answered(query, asked, answer, fingerprint(&answer.body))?;
     }
     if let Body::Kv(KvBody::Rows(rows)) = &answer.body {
         let single = matches!(query, Query::Kv(tribune_state::kv::KvQuery::Get(_)));
-        let floor = if single && !stale { op.floor_version } else { tribune_state::Index(0) };
+        let floor = if single && !stale {
+            op.floor_version
+        } else {
+            tribune_state::Index(0)
+        };
         for row in rows {
             world.rules.history.read(row, floor, stale)?;
         }
@@ -74,11 +91,17 @@ pub fn write(
             client::receive(world, request, Response::Unknown);
         }
         Ok(outcome) => {
-            let Some(op) = world.clients.op(request) else { return Ok(()) };
-            let Action::Write(command) = &op.action else { return Ok(()) };
+            let Some(op) = world.clients.op(request) else {
+                return Ok(());
+            };
+            let Action::Write(command) = &op.action else {
+                return Ok(());
+            };
             // Its clients do not read a state without the writes that the leader has answered.
-            let role =
-                world.servers[server].process.as_ref().map(|process| process.access.role.get());
+            let role = world.servers[server]
+                .process
+                .as_ref()
+                .map(|process| process.access.role.get());
             let answered_at = role.map_or(0, |role| role.answered_at);
             let published = world.servers[server].published_at().max(answered_at);
             let is_repeatable = op.call.is_some();
@@ -111,11 +134,16 @@ pub fn write(
 /// Handles a write that was answered before this server published its entry. This is correct only
 /// for a lock that the leader refuses.
 fn without_entry(world: &mut World, request: RequestId, outcome: &Outcome) -> RuleResult {
-    let Some(op) = world.clients.op(request) else { return Ok(()) };
+    let Some(op) = world.clients.op(request) else {
+        return Ok(());
+    };
     let may_refuse = match &op.action {
         // A server that is far behind does not know the level yet.
         Action::Write(Command::Backup(_) | Command::System(_)) => {
-            matches!(outcome, Outcome::Refused(tribune_state::Refusal::Level { .. }))
+            matches!(
+                outcome,
+                Outcome::Refused(tribune_state::Refusal::Level { .. })
+            )
         }
         Action::Write(Command::Kv(KvCommand::Lock(set, session)))
             if *outcome == Outcome::Flag(false) =>
@@ -137,8 +165,12 @@ fn without_entry(world: &mut World, request: RequestId, outcome: &Outcome) -> Ru
 /// Updates the rules with what the client now knows of locks and versions.
 pub fn record_outcome(world: &mut World, request: RequestId, outcome: &Outcome) -> RuleResult {
     let now = world.now();
-    let Some(op) = world.clients.op(request) else { return Ok(()) };
-    let Action::Write(command) = &op.action else { return Ok(()) };
+    let Some(op) = world.clients.op(request) else {
+        return Ok(());
+    };
+    let Action::Write(command) = &op.action else {
+        return Ok(());
+    };
     match (command, outcome) {
         (Command::Kv(KvCommand::Cas(set, index)), Outcome::Flag(true)) => {
             world.rules.history.replaced(&set.key, *index)
@@ -159,8 +191,12 @@ pub fn signal(
     request: RequestId,
     result: Result<SignalOutcome, ClusterError>,
 ) -> RuleResult {
-    let Some(op) = world.clients.op(request) else { return Ok(()) };
-    let Action::Renew(id) = op.action else { return Ok(()) };
+    let Some(op) = world.clients.op(request) else {
+        return Ok(());
+    };
+    let Action::Renew(id) = op.action else {
+        return Ok(());
+    };
     let response = match result {
         Ok(SignalOutcome::Done) => {
             world.rules.session.renewed(id, op.running.clone());

@@ -21,7 +21,13 @@ const SNAPSHOT_BYTES: u64 = 4 << 20;
 pub fn of_replica(world: &mut World, server: usize) -> ReplicaConfig {
     let identity = &mut world.servers[server].identity;
     identity.boot_count += 1;
-    let Identity { raft_id, node, bootstrap_expect, boot_count, .. } = *identity;
+    let Identity {
+        raft_id,
+        node,
+        bootstrap_expect,
+        boot_count,
+        ..
+    } = *identity;
     let own_node = NodeRow {
         node: NODE.into(),
         address: "127.0.0.1".into(),
@@ -37,15 +43,23 @@ pub fn of_replica(world: &mut World, server: usize) -> ReplicaConfig {
         level: LEVEL_MAX,
         boot_count,
     };
-    let hello =
-        Hello { server: row, datacenter: "dc1".to_owned(), bootstrap_expect, ..Hello::default() };
+    let hello = Hello {
+        server: row,
+        datacenter: "dc1".to_owned(),
+        bootstrap_expect,
+        ..Hello::default()
+    };
     // With client agents, there is a gossip pool.
     let joins = !world.agents.is_empty();
     ReplicaConfig {
         id: raft_id,
         joins,
         acl: access::resolver(world.setup.seed).into(),
-        voters: if bootstrap_expect == 1 && !joins { vec![raft_id] } else { Vec::new() },
+        voters: if bootstrap_expect == 1 && !joins {
+            vec![raft_id]
+        } else {
+            Vec::new()
+        },
         hello: Some(hello),
         snapshot_entries: world.setup.snapshot_entries,
         snapshot_bytes: SNAPSHOT_BYTES,
@@ -55,7 +69,10 @@ pub fn of_replica(world: &mut World, server: usize) -> ReplicaConfig {
             service: None,
             checks: Vec::new(),
         }),
-        first: Some((Uuid::from_u128(u128::from(world.setup.seed) + 1), first_root())),
+        first: Some((
+            Uuid::from_u128(u128::from(world.setup.seed) + 1),
+            first_root(),
+        )),
         seed: world.rng.process.any(),
         wall_ms: world.servers[server].host.wall_ms(world.now()),
         leader_wait: LEADER_WAIT,

@@ -26,8 +26,12 @@ pub fn dial(world: &mut World, server: usize) -> RuleResult {
     let is_cut = !world.network.connects(server, to);
     let breaks = is_cut && world.rng.latency.chance(BREAKS_PER_MILLE);
     let found = if is_cut { None } else { other(world, to) };
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
-    let Connections { open, introduction, .. } = &mut process.connections;
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
+    let Connections {
+        open, introduction, ..
+    } = &mut process.connections;
     if breaks {
         open.remove(&to);
     }
@@ -37,7 +41,11 @@ pub fn dial(world: &mut World, server: usize) -> RuleResult {
     {
         introduced = Some((ours.clone(), theirs));
     }
-    let delay = if open.len() == servers - 1 { DIAL_LATER } else { DIAL };
+    let delay = if open.len() == servers - 1 {
+        DIAL_LATER
+    } else {
+        DIAL
+    };
     if let Some((ours, theirs)) = introduced {
         network::exchange(world, server, ours, to, theirs)?;
     }
@@ -51,6 +59,13 @@ fn other(world: &World, to: usize) -> Option<(Connection, ServerMessage)> {
     let other = &world.servers[to];
     let process = other.process.as_ref()?;
     let introduction = process.connections.introduction.clone()?;
-    let connection = Connection { raft_id: other.identity.raft_id, epoch: other.host.epoch };
-    other.host.paused_until(world.now()).is_none().then_some((connection, introduction))
+    let connection = Connection {
+        raft_id: other.identity.raft_id,
+        epoch: other.host.epoch,
+    };
+    other
+        .host
+        .paused_until(world.now())
+        .is_none()
+        .then_some((connection, introduction))
 }

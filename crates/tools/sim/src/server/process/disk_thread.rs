@@ -27,7 +27,9 @@ const CALL_MAX: Duration = Duration::from_secs(60);
 
 /// Sends a job to the thread.
 pub fn send(world: &mut World, server: usize, job: LogJob) {
-    let Some(process) = &mut world.servers[server].process else { return };
+    let Some(process) = &mut world.servers[server].process else {
+        return;
+    };
     process.disk.jobs.push_back(job);
     if process.disk.jobs.len() == 1 {
         begin(world, server);
@@ -49,10 +51,20 @@ fn begin(world: &mut World, server: usize) {
 
 /// The current job is complete.
 pub fn done(world: &mut World, server: usize) -> RuleResult {
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
-    let Some(job) = process.disk.jobs.pop_front() else { return Ok(()) };
-    drive(world, server, |writer, now, emit| writer.run(job, now, emit))?;
-    if world.servers[server].process.as_ref().is_some_and(|process| process.disk.busy()) {
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
+    let Some(job) = process.disk.jobs.pop_front() else {
+        return Ok(());
+    };
+    drive(world, server, |writer, now, emit| {
+        writer.run(job, now, emit)
+    })?;
+    if world.servers[server]
+        .process
+        .as_ref()
+        .is_some_and(|process| process.disk.busy())
+    {
         begin(world, server);
     }
     Ok(())
@@ -60,20 +72,30 @@ pub fn done(world: &mut World, server: usize) -> RuleResult {
 
 /// No job arrived within the time that the log waits.
 pub fn time_out(world: &mut World, server: usize, round: u64) -> RuleResult {
-    let Some(process) = &world.servers[server].process else { return Ok(()) };
+    let Some(process) = &world.servers[server].process else {
+        return Ok(());
+    };
     if process.disk.round != round || process.disk.busy() {
         return Ok(());
     }
-    drive(world, server, |writer, now, emit| writer.time_out(now, emit))
+    drive(world, server, |writer, now, emit| {
+        writer.time_out(now, emit)
+    })
 }
 
 /// A prefill is complete.
 pub fn prefilled(world: &mut World, server: usize) -> RuleResult {
     let mut disk = world.servers[server].disk.clone();
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
-    let Some(plan) = process.disk.prefill.take() else { return Ok(()) };
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
+    let Some(plan) = process.disk.prefill.take() else {
+        return Ok(());
+    };
     let filled = plan.run(&mut disk);
-    drive(world, server, |writer, now, emit| writer.prefilled(filled, now, emit))
+    drive(world, server, |writer, now, emit| {
+        writer.prefilled(filled, now, emit)
+    })
 }
 
 type Emit<'a> = &'a mut dyn FnMut(LogOutput);
@@ -85,9 +107,13 @@ fn drive(
     act: impl FnOnce(&mut LogWriter<CrashDisk>, Duration, Emit<'_>) -> Result<(), AppendError>,
 ) -> RuleResult {
     let now = world.servers[server].host.clock(world.now());
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
     let mut outputs = Vec::new();
-    let result = act(&mut process.disk.writer, now, &mut |output| outputs.push(output));
+    let result = act(&mut process.disk.writer, now, &mut |output| {
+        outputs.push(output)
+    });
     process.disk.round += 1;
     let (round, wait) = (process.disk.round, process.disk.writer.wait_max());
     let handle = world.servers[server].disk.clone();
@@ -98,7 +124,10 @@ fn drive(
         match output {
             LogOutput::Event(event) => inbox::send(world, server, Input::Log(event)),
             LogOutput::Prefill(plan) => {
-                let latency = world.servers[server].host.slow_disk.unwrap_or(PREFILL_USUAL);
+                let latency = world.servers[server]
+                    .host
+                    .slow_disk
+                    .unwrap_or(PREFILL_USUAL);
                 if let Some(process) = &mut world.servers[server].process {
                     process.disk.prefill = Some(plan);
                 }
@@ -116,9 +145,10 @@ fn drive(
             }
             Ok(())
         }
-        Err(AppendError::Refused { reason }) => {
-            Err(Violation { rule: "the log takes every batch", what: reason })
-        }
+        Err(AppendError::Refused { reason }) => Err(Violation {
+            rule: "the log takes every batch",
+            what: reason,
+        }),
         Err(error) => {
             exit(world, server, &error.to_string());
             Ok(())

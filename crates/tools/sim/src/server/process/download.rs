@@ -25,9 +25,19 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Begins to copy a snapshot.
 pub fn start(world: &mut World, server: usize, from: usize, index: u64, term: u64) {
-    world.note("download", index, format_args!("on {server} from {from} begins"));
+    world.note(
+        "download",
+        index,
+        format_args!("on {server} from {from} begins"),
+    );
     if let Some(process) = &mut world.servers[server].process {
-        process.download = Some(RunningDownload { from, index, term, begun: None, attempts: 0 });
+        process.download = Some(RunningDownload {
+            from,
+            index,
+            term,
+            begun: None,
+            attempts: 0,
+        });
         process.copied_from = Some(from);
     }
     schedule(world, server);
@@ -40,8 +50,12 @@ fn schedule(world: &mut World, server: usize) {
 
 /// The next part arrives, unless the connection is broken.
 pub fn part(world: &mut World, server: usize) -> RuleResult {
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
-    let Some(mut download) = process.download.take() else { return Ok(()) };
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
+    let Some(mut download) = process.download.take() else {
+        return Ok(());
+    };
     match request(world, server, &download) {
         Some(Ok(part)) => add(world, server, download, &part),
         Some(Err(SnapshotError::NotFound { .. })) => {
@@ -69,9 +83,20 @@ fn request(
     server: usize,
     download: &RunningDownload,
 ) -> Option<Result<SnapshotPart, SnapshotError>> {
-    let RunningDownload { from, index, term, begun, .. } = download;
+    let RunningDownload {
+        from,
+        index,
+        term,
+        begun,
+        ..
+    } = download;
     let now = world.now();
-    let Server { process, host, disk, .. } = &world.servers[*from];
+    let Server {
+        process,
+        host,
+        disk,
+        ..
+    } = &world.servers[*from];
     let runs = process.is_some() && host.paused_until(now).is_none();
     if !runs || !world.network.connects(*from, server) {
         return None;
@@ -79,7 +104,11 @@ fn request(
     let offset = begun.as_ref().map_or(0, SnapshotDownload::offset);
     let part = read_part(disk, *index, *term, offset, PART_BYTES_MAX);
     let disk = disk.clone();
-    if life::has_died(world, *from, &disk) { None } else { Some(part) }
+    if life::has_died(world, *from, &disk) {
+        None
+    } else {
+        Some(part)
+    }
 }
 
 /// Writes a part. The last one completes the file.
@@ -122,7 +151,11 @@ fn add(
     if let Some(restored) = loaded {
         world.stats.count("snapshots copied", 1);
         world.note("download", download.index, format_args!("on {server} ends"));
-        inbox::send(world, server, Input::SnapshotFetched(Some(Box::new(restored))));
+        inbox::send(
+            world,
+            server,
+            Input::SnapshotFetched(Some(Box::new(restored))),
+        );
     } else {
         end(world, server, download, "cannot be written");
     }
@@ -137,7 +170,11 @@ fn has_died(world: &mut World, server: usize) -> RuleResult {
 
 /// Gives the copy up.
 fn end(world: &mut World, server: usize, download: RunningDownload, why: &str) {
-    world.note("download", download.index, format_args!("on {server} fails: it {why}"));
+    world.note(
+        "download",
+        download.index,
+        format_args!("on {server} fails: it {why}"),
+    );
     world.stats.count("snapshots not copied", 1);
     if let Some(begun) = download.begun {
         // The next copy removes the file if this call cannot.

@@ -22,7 +22,9 @@ pub fn send(world: &mut World, server: usize, input: Input) {
 /// Schedules the next step, unless an earlier one is already scheduled.
 pub fn schedule(world: &mut World, server: usize, delay: Duration) {
     let at = world.now() + delay;
-    let Some(process) = &mut world.servers[server].process else { return };
+    let Some(process) = &mut world.servers[server].process else {
+        return;
+    };
     if process.step_at.is_none_or(|step| step > at) {
         process.step_at = Some(at);
         world.server_after(server, delay, ServerEvent::Step);

@@ -21,13 +21,21 @@ const REBOOT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_sec
 pub fn crash(world: &mut World, server: usize, end: End, why: &str) {
     let now = world.now();
     world.note("end", server as u64, format_args!("{end:?}: {why}"));
-    let busy = world.servers[server].process.as_ref().is_some_and(|process| process.disk.busy());
+    let busy = world.servers[server]
+        .process
+        .as_ref()
+        .is_some_and(|process| process.disk.busy());
     if let Some(mut process) = world.servers[server].process.take() {
         if end == End::Clean && !busy {
             process.disk.close();
         } else if busy && end != End::Clean {
             let calls = calls_before_crash(world);
-            world.servers[server].disk.state().faults.die_after_calls.get_or_insert(calls);
+            world.servers[server]
+                .disk
+                .state()
+                .faults
+                .die_after_calls
+                .get_or_insert(calls);
             process.disk.interrupt();
         }
         world.servers[server].rules.resources.snapshot_failed |= process.snapshot.is_some();
@@ -45,11 +53,18 @@ pub fn crash(world: &mut World, server: usize, end: End, why: &str) {
     }
     world.servers[server].host.end(now);
     world.servers[server].host.dies_with_power = false;
-    world.rules.lock.restarted(server, world.servers[server].host.time());
+    world
+        .rules
+        .lock
+        .restarted(server, world.servers[server].host.time());
     world.servers[server].rules.wakeup.restarted();
     client::machine_gone(world, server);
     requests::server_gone(world, server, end);
-    let (low, high) = if end == End::PowerLoss { REBOOT } else { RESTART };
+    let (low, high) = if end == End::PowerLoss {
+        REBOOT
+    } else {
+        RESTART
+    };
     let mut delay = world.rng.latency.between(low, high);
     if end != End::PowerLoss && world.servers.len() > 1 && world.rng.latency.chance(800) {
         delay = world.rng.latency.between(low, RESTART_QUICK);
@@ -60,12 +75,19 @@ pub fn crash(world: &mut World, server: usize, end: End, why: &str) {
 
 /// The names and lengths of the files, for the report of a failure.
 pub fn files(world: &World) -> Vec<(String, u64)> {
-    let files = world.servers.iter().enumerate().flat_map(|(number, server)| {
-        let names = server.disk.list().unwrap_or_default().into_iter();
-        names.map(move |name| {
-            (format!("{number}/{name}"), server.disk.len(&name).unwrap_or_default())
-        })
-    });
+    let files = world
+        .servers
+        .iter()
+        .enumerate()
+        .flat_map(|(number, server)| {
+            let names = server.disk.list().unwrap_or_default().into_iter();
+            names.map(move |name| {
+                (
+                    format!("{number}/{name}"),
+                    server.disk.len(&name).unwrap_or_default(),
+                )
+            })
+        });
     files.collect()
 }
 
@@ -73,8 +95,11 @@ pub fn files(world: &World) -> Vec<(String, u64)> {
 pub fn has_died(world: &mut World, server: usize, disk: &CrashDisk) -> bool {
     let dead = disk.state().faults.dead;
     if dead {
-        let end =
-            if world.servers[server].host.dies_with_power { End::PowerLoss } else { End::Kill };
+        let end = if world.servers[server].host.dies_with_power {
+            End::PowerLoss
+        } else {
+            End::Kill
+        };
         crash(world, server, end, "at a call");
     }
     dead

@@ -28,11 +28,18 @@ use crate::server::world::World;
 /// Handles an event of the process.
 pub fn happen(world: &mut World, server: usize, event: ServerEvent) -> RuleResult {
     let now = world.now();
-    let Server { process, host, rules, .. } = &mut world.servers[server];
+    let Server {
+        process,
+        host,
+        rules,
+        ..
+    } = &mut world.servers[server];
     if let Some(process) = process {
         process.access.now.set(host.clock(now));
         rules.resources.holds(&process.access)?;
-        rules.wakeup.on_time(host.time().running, &process.access.view())?;
+        rules
+            .wakeup
+            .on_time(host.time().running, &process.access.view())?;
     }
     match event {
         ServerEvent::Arrive(request) => requests::arrive(world, server, request),
@@ -58,7 +65,11 @@ pub fn happen(world: &mut World, server: usize, event: ServerEvent) -> RuleResul
 /// # Errors
 /// If they are not.
 pub fn settled(world: &World) -> RuleResult {
-    let running: Vec<u64> = world.servers.iter().map(|server| server.identity.raft_id).collect();
+    let running: Vec<u64> = world
+        .servers
+        .iter()
+        .map(|server| server.identity.raft_id)
+        .collect();
     for (number, server) in world.servers.iter().enumerate() {
         if let Some(process) = &server.process {
             members::settled(number, process.replica.members(), &running)?;
@@ -74,11 +85,16 @@ pub fn settled(world: &World) -> RuleResult {
 pub fn quiet(world: &mut World) -> RuleResult {
     settled(world)?;
     let leaders = world.servers.iter().filter(|server| server.leads()).count();
-    hold(RECOVERS, leaders == 1, || format!("{leaders} servers lead, long after the last fault"))?;
+    hold(RECOVERS, leaders == 1, || {
+        format!("{leaders} servers lead, long after the last fault")
+    })?;
     for (number, server) in world.servers.iter().enumerate() {
         let Some(process) = &server.process else {
             let what = format!("server {number} does not run, long after the last fault");
-            return Err(Violation { rule: RECOVERS, what });
+            return Err(Violation {
+                rule: RECOVERS,
+                what,
+            });
         };
         let view = process.access.view();
         history::same_state(&view, world.oracle.model().past.at(view.at().0))?;

@@ -20,7 +20,11 @@ const NOTICE_MAX: Duration = Duration::from_micros(200);
 pub fn publish(world: &mut World, server: usize, published: StateUpdate) -> RuleResult {
     let view = &published.view;
     let at = view.at().0;
-    world.note("publish", at, format_args!("on {server}, chain {:016x}", view.chain()));
+    world.note(
+        "publish",
+        at,
+        format_args!("on {server}, chain {:016x}", view.chain()),
+    );
     world.rules.chain.seen(at, view.chain())?;
     age::published(world.now(), view)?;
     let before = world.servers[server].published_at();
@@ -32,14 +36,19 @@ pub fn publish(world: &mut World, server: usize, published: StateUpdate) -> Rule
         follow(world, server, index, is_installed)?;
     }
     world.servers[server].rules.published = at.max(world.servers[server].rules.published);
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
     let view = published.view.clone();
     let is_scheduled = core::publish(&process.access, published);
     if is_scheduled {
         let delay = world.rng.latency.between(Duration::ZERO, NOTICE_MAX);
         world.server_after(server, delay, ServerEvent::Announce);
     }
-    world.servers[server].rules.wakeup.published(is_scheduled, &view)
+    world.servers[server]
+        .rules
+        .wakeup
+        .published(is_scheduled, &view)
 }
 
 /// A server publishes an entry that was not in its state before. `is_installed` is true if it comes
@@ -58,13 +67,23 @@ fn follow(world: &mut World, server: usize, at: u64, is_installed: bool) -> Rule
                     world.rules.lock.copied(leader, (server, time), released);
                 }
             }
-            Change::Ended { id, released, lock_delay_ms } => {
-                world.rules.lock.released(server, *id, released, *lock_delay_ms, time);
+            Change::Ended {
+                id,
+                released,
+                lock_delay_ms,
+            } => {
+                world
+                    .rules
+                    .lock
+                    .released(server, *id, released, *lock_delay_ms, time);
             }
             // The leader has now published all entries before this one, with their lock delays.
             Change::Locked { key, .. } if leader == server => {
                 if let Some(context) = &entry.context {
-                    world.rules.lock.taken(leader, key, context, entry.given[leader])?;
+                    world
+                        .rules
+                        .lock
+                        .taken(leader, key, context, entry.given[leader])?;
                 }
             }
             _ => {}
@@ -87,7 +106,10 @@ pub fn commit(world: &mut World, server: usize, at: u64) -> Result<Arc<Committed
             }
             Change::Ended { id, .. } => {
                 let leader = world.rules.leader.of(entry.term);
-                world.rules.session.ended(*id, entry.context.is_some(), leader, &time)?;
+                world
+                    .rules
+                    .session
+                    .ended(*id, entry.context.is_some(), leader, &time)?;
             }
             Change::Key(_) | Change::Locked { .. } => {}
         }
@@ -97,13 +119,17 @@ pub fn commit(world: &mut World, server: usize, at: u64) -> Result<Arc<Committed
 
 /// Announces the changes to the waiting queries.
 pub fn announce(world: &mut World, server: usize) -> RuleResult {
-    let Some(process) = &world.servers[server].process else { return Ok(()) };
+    let Some(process) = &world.servers[server].process else {
+        return Ok(());
+    };
     let mut woken = Vec::new();
     let announced = core::announce(&process.access, |request, with| woken.push((request, with)));
     let Some(view) = announced else { return Ok(()) };
     world.stats.count("waiters woken", woken.len() as u64);
     for (request, with) in woken {
-        requests::advance(world, server, request, |read, access| read.woken(access, Some(with)))?;
+        requests::advance(world, server, request, |read, access| {
+            read.woken(access, Some(with))
+        })?;
     }
     world.servers[server].rules.wakeup.announced(&view)
 }

@@ -15,8 +15,15 @@ use crate::server::{addresses, gossip, network};
 /// Runs one step.
 pub fn step(world: &mut World, server: usize) -> RuleResult {
     let now = world.now();
-    let Server { process, host, rules, .. } = &mut world.servers[server];
-    let Some(process) = process else { return Ok(()) };
+    let Server {
+        process,
+        host,
+        rules,
+        ..
+    } = &mut world.servers[server];
+    let Some(process) = process else {
+        return Ok(());
+    };
     if process.step_at.is_some_and(|at| at > now) {
         // An earlier step has replaced this one.
         return Ok(());
@@ -24,7 +31,9 @@ pub fn step(world: &mut World, server: usize) -> RuleResult {
     let clock = host.clock(now);
     process.step_at = None;
     process.stepped_at = Some(clock);
-    let rest = process.inbox.split_off(process.inbox.len().min(INPUTS_PER_STEP_MAX));
+    let rest = process
+        .inbox
+        .split_off(process.inbox.len().min(INPUTS_PER_STEP_MAX));
     let inputs = std::mem::replace(&mut process.inbox, rest);
     if process.inbox.is_empty() {
         process.inbox_bytes = 0;
@@ -33,7 +42,11 @@ pub fn step(world: &mut World, server: usize) -> RuleResult {
     let effects = process.replica.step(clock, host.wall_ms(now), inputs);
     rules.resources.stepped(&effects, before)?;
     let has_more = !process.inbox.is_empty();
-    let wait = if has_more { Duration::ZERO } else { process.replica.wait_max(clock) };
+    let wait = if has_more {
+        Duration::ZERO
+    } else {
+        process.replica.wait_max(clock)
+    };
     let wait = host.until(wait);
     schedule(world, server, wait);
     for effect in effects {
@@ -48,8 +61,13 @@ pub fn step(world: &mut World, server: usize) -> RuleResult {
 fn carry_out(world: &mut World, server: usize, effect: Effect) -> RuleResult {
     match effect {
         Effect::Append(batch) => {
-            world.stats.count("entries in the log", batch.entries.len() as u64);
-            batch.entries.iter().for_each(|entry| world.rules.leader.gives(entry.term, server));
+            world
+                .stats
+                .count("entries in the log", batch.entries.len() as u64);
+            batch
+                .entries
+                .iter()
+                .for_each(|entry| world.rules.leader.gives(entry.term, server));
             let time = world.running_times();
             world.oracle.give(server, &batch, &time)?;
             disk_thread::send(world, server, LogJob::Append(batch));

@@ -27,14 +27,27 @@ const PARKING_MAX: Duration = Duration::from_micros(300);
 
 /// A request arrives.
 pub fn arrive(world: &mut World, server: usize, request: RequestId) -> RuleResult {
-    let (Some(process), Some(op)) = (&mut world.servers[server].process, world.clients.op(request))
-    else {
+    let (Some(process), Some(op)) = (
+        &mut world.servers[server].process,
+        world.clients.op(request),
+    ) else {
         return Ok(());
     };
-    if let Action::Read { query, consistency, wait } = op.action.clone() {
-        let read = Read { consistency, wait, ..Read::of(&access::caller(world.setup.seed)) };
+    if let Action::Read {
+        query,
+        consistency,
+        wait,
+    } = op.action.clone()
+    {
+        let read = Read {
+            consistency,
+            wait,
+            ..Read::of(&access::caller(world.setup.seed))
+        };
         process.reads.insert(request, ReadRequest::new(query, read));
-        let idle = process.stepped_at.map(|at| process.access.now().saturating_sub(at));
+        let idle = process
+            .stepped_at
+            .map(|at| process.access.now().saturating_sub(at));
         let term = process.access.role.get().term;
         let mut used_lease = false;
         advance(world, server, request, |read, access| {
@@ -44,7 +57,11 @@ pub fn arrive(world: &mut World, server: usize, request: RequestId) -> RuleResul
             step
         })?;
         let newest = world.rules.leader.newest_term();
-        return if used_lease { lease::used(idle, term, newest) } else { Ok(()) };
+        return if used_lease {
+            lease::used(idle, term, newest)
+        } else {
+            Ok(())
+        };
     }
     send(world, server, request);
     Ok(())
@@ -57,14 +74,20 @@ pub fn advance(
     request: RequestId,
     next: impl FnOnce(&mut ReadRequest, &LocalServer<RequestId>) -> ReadStep<CountedAnswer>,
 ) -> RuleResult {
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
-    let Some(read) = process.reads.get_mut(&request) else { return Ok(()) };
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
+    let Some(read) = process.reads.get_mut(&request) else {
+        return Ok(());
+    };
     let now = process.access.now();
     let step = next(read, &process.access);
     let seen_at = read.seen_at().0;
     // After any step, a query is not registered until it waits again.
     world.servers[server].rules.wakeup.left(request.0);
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
     match step {
         ReadStep::Done(result) => {
             access::is_allowed(result.as_ref().err())?;
@@ -97,10 +120,16 @@ pub fn advance(
             Ok(())
         }
         ReadStep::Wait(until) => {
-            if let Some(Action::Read { query, wait: Some(wait), .. }) =
-                world.clients.op(request).map(|op| &op.action)
+            if let Some(Action::Read {
+                query,
+                wait: Some(wait),
+                ..
+            }) = world.clients.op(request).map(|op| &op.action)
             {
-                world.servers[server].rules.wakeup.waits(request.0, query.clone(), wait.index);
+                world.servers[server]
+                    .rules
+                    .wakeup
+                    .waits(request.0, query.clone(), wait.index);
             }
             world.server_after(
                 server,
@@ -114,19 +143,29 @@ pub fn advance(
 
 /// Sets the role, and continues the requests that wait for it.
 pub fn role(world: &mut World, server: usize, role: Role) -> RuleResult {
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
     let before = process.access.role.replace(role);
     let begins = role.is_leader && !before.is_leader;
     let now = if role.is_leader { "leads" } else { "follows" };
     if role.is_leader != before.is_leader || role.term != before.term {
-        world.note("role", server as u64, format_args!("{now} in term {}", role.term));
+        world.note(
+            "role",
+            server as u64,
+            format_args!("{now} in term {}", role.term),
+        );
     }
     if role.is_leader {
         world.rules.leader.acts(role.term, server)?;
     }
     if begins {
         let now = world.now();
-        let others = world.servers.iter().enumerate().filter(|(number, _)| *number != server);
+        let others = world
+            .servers
+            .iter()
+            .enumerate()
+            .filter(|(number, _)| *number != server);
         lease::begins(others.filter(|(_, other)| other.has_lease(now)).count())?;
         answers::leads(world, server)?;
     }
@@ -136,17 +175,27 @@ pub fn role(world: &mut World, server: usize, role: Role) -> RuleResult {
     if role.disk != before.disk {
         gossip::describe(world, server)?;
     }
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
     let mut woken = Vec::new();
-    role_changed(&process.access, &before, |request, with| woken.push((request, with)));
+    role_changed(&process.access, &before, |request, with| {
+        woken.push((request, with))
+    });
     for (request, with) in woken {
         world.servers[server].rules.wakeup.left(request.0);
-        advance(world, server, request, |read, access| read.woken(access, Some(with)))?;
+        advance(world, server, request, |read, access| {
+            read.woken(access, Some(with))
+        })?;
     }
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
     if role.caught_up {
         for request in std::mem::take(&mut process.waiting_for_role) {
-            advance(world, server, request, |read, access| read.caught_up(access))?;
+            advance(world, server, request, |read, access| {
+                read.caught_up(access)
+            })?;
         }
     }
     Ok(())
@@ -154,12 +203,20 @@ pub fn role(world: &mut World, server: usize, role: Role) -> RuleResult {
 
 /// The time to wait for a role is over.
 pub fn role_timeout(world: &mut World, server: usize, request: RequestId) -> RuleResult {
-    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
-    let Some(at) = process.waiting_for_role.iter().position(|waiting| *waiting == request) else {
+    let Some(process) = &mut world.servers[server].process else {
+        return Ok(());
+    };
+    let Some(at) = process
+        .waiting_for_role
+        .iter()
+        .position(|waiting| *waiting == request)
+    else {
         return Ok(());
     };
     process.waiting_for_role.remove(at);
-    advance(world, server, request, |read, access| read.caught_up(access))
+    advance(world, server, request, |read, access| {
+        read.caught_up(access)
+    })
 }
 
 /// The replica has answered a request to confirm a read.
@@ -173,37 +230,60 @@ pub fn confirmed(
     {
         crate::server::invariants::publish::answered(*at, process.published_at())?;
     }
-    advance(world, server, request, |read, access| read.confirmed(access, result))
+    advance(world, server, request, |read, access| {
+        read.confirmed(access, result)
+    })
 }
 
 /// A blocking query begins to wait.
 pub fn park(world: &mut World, server: usize, request: RequestId) -> RuleResult {
     let random = world.rng.latency.any();
-    advance(world, server, request, |read, access| read.park(access, request, random))
+    advance(world, server, request, |read, access| {
+        read.park(access, request, random)
+    })
 }
 
 /// The time of a blocking query is over.
 pub fn wait_timeout(world: &mut World, server: usize, request: RequestId) -> RuleResult {
     world.servers[server].rules.wakeup.left(request.0);
-    advance(world, server, request, |read, access| read.woken(access, None))
+    advance(world, server, request, |read, access| {
+        read.woken(access, None)
+    })
 }
 
 /// Sends a write or a signal to the replica.
 fn send(world: &mut World, server: usize, request: RequestId) {
-    let Some(op) = world.clients.op(request) else { return };
+    let Some(op) = world.clients.op(request) else {
+        return;
+    };
     let input = match &op.action {
         Action::Write(command) => {
             let command = command.clone();
             // The client agent has counted its write when a client sent it.
             if let Some(call) = op.call {
                 let (write, origin) = (access::write(world.setup.seed), Some(call.origin));
-                let proposal = Proposal { request, command, write, origin };
+                let proposal = Proposal {
+                    request,
+                    command,
+                    write,
+                    origin,
+                };
                 return inbox::send(world, server, Input::Propose(proposal));
             }
-            let known = world.oracle.model().past.at(world.servers[server].published_at());
-            let held =
-                if world.servers[server].leads() { holders(known, &command) } else { vec![] };
-            let context = LockContext { sent: op.running.clone(), held };
+            let known = world
+                .oracle
+                .model()
+                .past
+                .at(world.servers[server].published_at());
+            let held = if world.servers[server].leads() {
+                holders(known, &command)
+            } else {
+                vec![]
+            };
+            let context = LockContext {
+                sent: op.running.clone(),
+                held,
+            };
             world.oracle.writes.send(&command, context);
             Input::Propose(Proposal {
                 request,
@@ -212,7 +292,10 @@ fn send(world: &mut World, server: usize, request: RequestId) {
                 origin: None,
             })
         }
-        Action::Renew(id) => Input::Signal { request, signal: Signal::SessionRenew(*id) },
+        Action::Renew(id) => Input::Signal {
+            request,
+            signal: Signal::SessionRenew(*id),
+        },
         Action::Read { .. } => return,
     };
     inbox::send(world, server, input);

@@ -34,14 +34,22 @@ pub fn start(world: &mut World, server: usize, order: SnapshotOrder) {
             start_operation(world, server, FaultTiming::Snapshot, length);
             world.server_after(server, Duration::ZERO, ServerEvent::Snapshot);
         }
-        Err(_) => inbox::send(world, server, Input::SnapshotFailed { is_disk_full: false }),
+        Err(_) => inbox::send(
+            world,
+            server,
+            Input::SnapshotFailed {
+                is_disk_full: false,
+            },
+        ),
     }
 }
 
 /// Handles the next message of the thread.
 pub fn step(world: &mut World, server: usize) -> RuleResult {
-    let Some(snapshot) =
-        world.servers[server].process.as_ref().and_then(|process| process.snapshot.as_ref())
+    let Some(snapshot) = world.servers[server]
+        .process
+        .as_ref()
+        .and_then(|process| process.snapshot.as_ref())
     else {
         return Ok(());
     };
@@ -54,7 +62,10 @@ pub fn step(world: &mut World, server: usize) -> RuleResult {
     match event {
         Some(ThreadEvent::Call { bytes }) => {
             let millis = u32::try_from(bytes / BYTES_PER_MILLISECOND).unwrap_or(u32::MAX);
-            let usual = world.servers[server].host.slow_disk.unwrap_or(world.setup.snapshot_call);
+            let usual = world.servers[server]
+                .host
+                .slow_disk
+                .unwrap_or(world.setup.snapshot_call);
             let latency = world.rng.latency.around(usual) + Duration::from_millis(1) * millis;
             world.server_after(server, latency, ServerEvent::SnapshotCall);
             Ok(())
@@ -67,16 +78,19 @@ pub fn step(world: &mut World, server: usize) -> RuleResult {
             disk_thread::exit(world, server, &error.to_string());
             Ok(())
         }
-        None => {
-            Err(Violation { rule: "a snapshot ends", what: format!("that of {index} panicked") })
-        }
+        None => Err(Violation {
+            rule: "a snapshot ends",
+            what: format!("that of {index} panicked"),
+        }),
     }
 }
 
 /// Allows the next disk call of the thread.
 pub fn grant(world: &mut World, server: usize) -> RuleResult {
-    if let Some(snapshot) =
-        world.servers[server].process.as_ref().and_then(|process| process.snapshot.as_ref())
+    if let Some(snapshot) = world.servers[server]
+        .process
+        .as_ref()
+        .and_then(|process| process.snapshot.as_ref())
     {
         snapshot.thread.grant();
     }
@@ -85,7 +99,11 @@ pub fn grant(world: &mut World, server: usize) -> RuleResult {
 
 fn end(world: &mut World, server: usize, index: u64, input: Input) {
     let saved = matches!(input, Input::SnapshotSaved { .. });
-    world.note("snapshot", index, format_args!("on {server} ends, saved: {saved}"));
+    world.note(
+        "snapshot",
+        index,
+        format_args!("on {server} ends, saved: {saved}"),
+    );
     world.servers[server].disk.state().is_writing_file = false;
     world.stats.count("snapshots written", u64::from(saved));
     world.servers[server].rules.resources.snapshot_failed = !saved;

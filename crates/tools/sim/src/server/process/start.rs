@@ -62,12 +62,20 @@ pub fn start(world: &mut World, server: usize) -> RuleResult {
             if dead {
                 world.count_fault_of(server, "end within recovery");
             } else if faults_before == faults_met(world, server) {
-                return Err(Violation { rule: "a server recovers", what: why });
+                return Err(Violation {
+                    rule: "a server recovers",
+                    what: why,
+                });
             } else {
                 world.count_fault_of(server, "start failed after a disk error");
             }
             let power = dead && world.servers[server].host.dies_with_power;
-            crash(world, server, if power { End::PowerLoss } else { End::Kill }, &why);
+            crash(
+                world,
+                server,
+                if power { End::PowerLoss } else { End::Kill },
+                &why,
+            );
             Ok(())
         }
     }
@@ -105,13 +113,19 @@ fn faults_met(world: &World, server: usize) -> u64 {
 fn try_start(world: &mut World, server: usize) -> Result<(Process, Duration), Failure> {
     let now = world.now();
     let salt = world.rng.process.any();
-    let options = WalOptions { salt, ..world.setup.log.clone() };
+    let options = WalOptions {
+        salt,
+        ..world.setup.log.clone()
+    };
     let (wal, recovered) = Wal::open(world.servers[server].disk.clone(), options)?;
     let last = wal.last_index();
     note_recovery(world, server, &recovered, last);
     acknowledged::recovered(last, world.servers[server].rules.published)?;
     world.oracle.recover(server, last, &recovered.entries)?;
-    world.servers[server].rules.resources.recovered(&recovered, world.setup.snapshot_entries)?;
+    world.servers[server]
+        .rules
+        .resources
+        .recovered(&recovered, world.setup.snapshot_entries)?;
     let clock = world.servers[server].host.clock(now);
     let config = config::of_replica(world, server);
     let replica = boot::boot(&world.servers[server].disk, recovered, config, clock)?;
@@ -128,7 +142,10 @@ fn try_start(world: &mut World, server: usize) -> Result<(Process, Duration), Fa
 }
 
 fn note_recovery(world: &mut World, server: usize, recovered: &RecoveredLog, last: u64) {
-    let snapshot = recovered.snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
+    let snapshot = recovered
+        .snapshot
+        .as_ref()
+        .map_or(0, |(meta, _)| meta.index);
     let text = format_args!("log ends at {last}, from a snapshot of {snapshot}");
     world.note("start", server as u64, text);
     if recovered.report.torn_tail.is_some() {

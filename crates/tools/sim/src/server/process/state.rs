@@ -38,7 +38,9 @@ pub struct Process {
 
 impl std::fmt::Debug for Process {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Process").field("role", &self.access.role).finish_non_exhaustive()
+        f.debug_struct("Process")
+            .field("role", &self.access.role)
+            .finish_non_exhaustive()
     }
 }
 
@@ -71,14 +73,18 @@ impl Connections {
     pub fn keep(&mut self, servers: &[(u64, String)]) {
         let listed: BTreeSet<u64> = servers.iter().map(|(id, _)| *id).collect();
         let is_forgotten = |id| self.listed.contains(&id) && !listed.contains(&id);
-        self.open.retain(|_, connection| !is_forgotten(connection.raft_id));
+        self.open
+            .retain(|_, connection| !is_forgotten(connection.raft_id));
         self.listed = listed;
     }
 
     /// True if a message to the server with this Raft id can be sent.
     pub fn reaches(&self, raft_id: u64) -> bool {
         self.listed.contains(&raft_id)
-            || self.open.values().any(|connection| connection.raft_id == raft_id)
+            || self
+                .open
+                .values()
+                .any(|connection| connection.raft_id == raft_id)
     }
 }
 
@@ -105,7 +111,12 @@ pub struct DiskThread {
 impl DiskThread {
     pub fn new(wal: Wal<CrashDisk>) -> DiskThread {
         let (writer, jobs) = (LogWriter::new(wal), VecDeque::new());
-        DiskThread { writer, jobs, prefill: None, round: 0 }
+        DiskThread {
+            writer,
+            jobs,
+            prefill: None,
+            round: 0,
+        }
     }
 
     /// True while a job is running.

@@ -23,7 +23,9 @@ pub(super) fn cluster(servers: u64) -> Cluster {
 }
 
 fn set(settings: AutopilotSettings, cas: Option<Index>) -> Command {
-    Command::System(SystemCommand::Autopilot(AutopilotSet { settings, cas }.into()))
+    Command::System(SystemCommand::Autopilot(
+        AutopilotSet { settings, cas }.into(),
+    ))
 }
 
 /// Changes the settings through a follower.
@@ -31,12 +33,21 @@ fn configure(cluster: &mut Cluster, change: impl FnOnce(&mut AutopilotSettings))
     let mut settings = AutopilotSettings::default();
     change(&mut settings);
     let follower = 1 + cluster.leader() % 3;
-    assert_eq!(command(cluster, follower, set(settings, None)), Ok(Outcome::Flag(true)));
+    assert_eq!(
+        command(cluster, follower, set(settings, None)),
+        Ok(Outcome::Flag(true))
+    );
 }
 
 pub(super) fn members(cluster: &mut Cluster) -> Members {
     let leader = cluster.leader();
-    cluster.server(leader).replica.as_ref().expect("runs").members().clone()
+    cluster
+        .server(leader)
+        .replica
+        .as_ref()
+        .expect("runs")
+        .members()
+        .clone()
 }
 
 pub(super) fn add_server(cluster: &mut Cluster, id: u64) {
@@ -51,8 +62,13 @@ pub(super) fn pause(cluster: &mut Cluster, id: u64) {
 fn health(cluster: &mut Cluster, id: u64) -> MemberStatus {
     let leader = cluster.leader();
     let outcome = signal(cluster, leader, Signal::Members { is_stale: false });
-    let Ok(SignalOutcome::Members(members)) = outcome else { panic!("{outcome:?}") };
-    members.into_iter().find(|member| member.server.raft_id == id).expect("a member")
+    let Ok(SignalOutcome::Members(members)) = outcome else {
+        panic!("{outcome:?}")
+    };
+    members
+        .into_iter()
+        .find(|member| member.server.raft_id == id)
+        .expect("a member")
 }
 
 #[test]
@@ -64,7 +80,11 @@ fn a_new_server_votes_after_the_stabilization_time() {
         });
         add_server(&mut cluster, 4);
         cluster.run(Duration::from_secs(30));
-        assert_eq!(members(&mut cluster).voters.contains(&4), seconds < 30, "{seconds}");
+        assert_eq!(
+            members(&mut cluster).voters.contains(&4),
+            seconds < 30,
+            "{seconds}"
+        );
         cluster.run(Duration::from_secs(40));
         assert!(members(&mut cluster).voters.contains(&4), "{seconds}");
     }
@@ -84,7 +104,11 @@ fn a_server_that_is_gone_is_removed_as_the_settings_say() {
         pause(&mut cluster, gone);
         cluster.run(Duration::from_secs(90));
         let members = members(&mut cluster);
-        assert_eq!(members.voters.len(), voters, "{cleanup_dead_servers} {min_quorum}");
+        assert_eq!(
+            members.voters.len(),
+            voters,
+            "{cleanup_dead_servers} {min_quorum}"
+        );
     }
 }
 
@@ -100,7 +124,10 @@ fn a_silent_server_is_unhealthy_after_the_threshold() {
         pause(&mut cluster, silent);
         // It still counts as alive.
         cluster.run(Duration::from_millis(2_500));
-        assert_eq!(health(&mut cluster, silent).stable_ms.is_some(), threshold > 1);
+        assert_eq!(
+            health(&mut cluster, silent).stable_ms.is_some(),
+            threshold > 1
+        );
     }
 }
 
@@ -147,7 +174,9 @@ fn a_new_server_stays_in_contact_during_a_long_snapshot() {
 fn a_server_that_lacks_entries_is_unhealthy() {
     for max_trailing_logs in [20, 100_000] {
         let mut cluster = cluster(3);
-        configure(&mut cluster, |settings| settings.max_trailing_logs = max_trailing_logs);
+        configure(&mut cluster, |settings| {
+            settings.max_trailing_logs = max_trailing_logs
+        });
         let slow = 1 + cluster.leader() % 3;
         cluster.server(slow).sync_ms = 20_000;
         cluster.is_writing = true;
@@ -167,7 +196,14 @@ fn the_level_rises_when_the_last_server_is_upgraded() {
     cluster.run(Duration::from_secs(30));
     let level = |cluster: &mut Cluster| {
         let leader = cluster.leader();
-        cluster.server(leader).replica.as_ref().expect("runs").view().system().level
+        cluster
+            .server(leader)
+            .replica
+            .as_ref()
+            .expect("runs")
+            .view()
+            .system()
+            .level
     };
     assert_eq!(level(&mut cluster), LEVEL_FIRST);
     let refused = command(&mut cluster, 1, set(AutopilotSettings::default(), None));

@@ -98,7 +98,12 @@ impl Cluster {
             leaders: BTreeMap::new(),
         };
         for server in &mut cluster.servers {
-            server.start(Duration::ZERO, servers, finds_others, seed * servers + server.id);
+            server.start(
+                Duration::ZERO,
+                servers,
+                finds_others,
+                seed * servers + server.id,
+            );
         }
         cluster
     }
@@ -113,7 +118,10 @@ impl Cluster {
     }
 
     pub fn server(&mut self, id: u64) -> &mut Server {
-        self.servers.iter_mut().find(|server| server.id == id).expect("a server")
+        self.servers
+            .iter_mut()
+            .find(|server| server.id == id)
+            .expect("a server")
     }
 
     pub fn run(&mut self, time: Duration) {
@@ -167,10 +175,14 @@ impl Cluster {
         if from != to && self.below(10) == 0 {
             let now = self.now;
             let server = self.server(from);
-            let introduction = server.introduction.clone().filter(|_| server.paused_until <= now);
+            let introduction = server
+                .introduction
+                .clone()
+                .filter(|_| server.paused_until <= now);
             let arrival = self.now + Duration::from_millis(1);
             let message = introduction.map(|hello| ServerMessage { to, ..hello });
-            self.network.extend(message.map(|message| (arrival, message)));
+            self.network
+                .extend(message.map(|message| (arrival, message)));
         }
     }
 
@@ -184,7 +196,10 @@ impl Cluster {
             partition.as_ref().is_some_and(cuts)
         };
         for (_, message) in self.network.extract_if(.., |(at, _)| *at <= now) {
-            let server = self.servers.iter_mut().find(|server| server.id == message.to);
+            let server = self
+                .servers
+                .iter_mut()
+                .find(|server| server.id == message.to);
             // The data of a server may have been deleted.
             let Some(server) = server else { continue };
             let (from, to) = (message.from, message.to);
@@ -206,22 +221,35 @@ impl Cluster {
             }
             return;
         }
-        if let Some((_, batch)) = self.servers[at].writing.take_if(|(done, _)| *done <= self.now) {
+        if let Some((_, batch)) = self.servers[at]
+            .writing
+            .take_if(|(done, _)| *done <= self.now)
+        {
             self.servers[at].persist(batch);
-            self.servers[at].inputs.push(Input::Log(LogEvent::Appended { is_space_low: false }));
+            self.servers[at].inputs.push(Input::Log(LogEvent::Appended {
+                is_space_low: false,
+            }));
         }
         self.request(at);
         let server = &mut self.servers[at];
-        let (inputs, now) = (std::mem::take(&mut server.inputs), self.now - server.started);
+        let (inputs, now) = (
+            std::mem::take(&mut server.inputs),
+            self.now - server.started,
+        );
         let replica = server.replica.as_mut().expect("runs");
         let is_fetched = |input: &Input| matches!(input, Input::SnapshotFetched(Some(_)));
         let known = server.role.leader;
         let keeps_leader = inputs.iter().any(is_fetched) && known != 0;
         let effects = replica.step(now, 1, inputs);
-        let sent = effects.iter().position(|effect| matches!(effect, Effect::Send(_)));
+        let sent = effects
+            .iter()
+            .position(|effect| matches!(effect, Effect::Send(_)));
         let shown = |effect: &Effect| matches!(effect, Effect::Publish(_) | Effect::Role(_));
         let is_late = |sent: usize| effects[sent..].iter().any(shown);
-        assert!(!sent.is_some_and(is_late), "others learn of a state before it is published");
+        assert!(
+            !sent.is_some_and(is_late),
+            "others learn of a state before it is published"
+        );
         for effect in effects {
             match effect {
                 Effect::Reply { request, result } if request >= OPERATOR => {
@@ -237,12 +265,19 @@ impl Cluster {
                 effect => self.carry_out(at, effect),
             }
         }
-        assert!(!keeps_leader || self.servers[at].role.leader == known, "the leader is forgotten");
+        assert!(
+            !keeps_leader || self.servers[at].role.leader == known,
+            "the leader is forgotten"
+        );
     }
 
     /// The server that leads.
     pub fn leader(&self) -> u64 {
-        self.servers.iter().find(|server| server.role.is_leader).expect("a leader").id
+        self.servers
+            .iter()
+            .find(|server| server.role.is_leader)
+            .expect("a leader")
+            .id
     }
 
     /// A client creates a new key at any server, and reads at it.
@@ -253,7 +288,8 @@ impl Cluster {
         if self.below(20) == 0 {
             self.next += 1;
             let request = RequestId(self.next);
-            self.reads.insert(request, self.acknowledged.last().copied());
+            self.reads
+                .insert(request, self.acknowledged.last().copied());
             let query = Query::Kv(KvQuery::List(Key::default()));
             let query = codec::encode_query(&query, &Caller::Anonymous);
             self.servers[at].inputs.push(Input::Read { request, query });
@@ -263,10 +299,19 @@ impl Cluster {
     /// A client creates a new key.
     pub fn write(&mut self, at: usize) {
         self.next += 1;
-        let set = KvSet { key: key(self.next), value: vec![b'v'; 100].into(), flags: 0 };
+        let set = KvSet {
+            key: key(self.next),
+            value: vec![b'v'; 100].into(),
+            flags: 0,
+        };
         let command = Command::Kv(KvCommand::Cas(set, tribune_state::Index(0)));
         let request = RequestId(self.next);
-        let proposal = Proposal { request, command, write: Source::Http.into(), origin: None };
+        let proposal = Proposal {
+            request,
+            command,
+            write: Source::Http.into(),
+            origin: None,
+        };
         self.servers[at].inputs.push(Input::Propose(proposal));
     }
 
@@ -281,7 +326,11 @@ impl Cluster {
             }
             Effect::Send(messages) => {
                 for message in messages {
-                    let copies = if self.below(1000) < self.lost { self.below(3) } else { 1 };
+                    let copies = if self.below(1000) < self.lost {
+                        self.below(3)
+                    } else {
+                        1
+                    };
                     for _ in 0..copies {
                         let delay = self.below(if self.lost > 0 { 60 } else { 2 });
                         let arrival = self.now + Duration::from_millis(delay);
@@ -289,19 +338,34 @@ impl Cluster {
                     }
                 }
             }
-            Effect::Reply { request, result: Ok(outcome) } => {
-                assert_eq!(outcome, Outcome::Flag(true), "{} was written twice", request.0);
+            Effect::Reply {
+                request,
+                result: Ok(outcome),
+            } => {
+                assert_eq!(
+                    outcome,
+                    Outcome::Flag(true),
+                    "{} was written twice",
+                    request.0
+                );
                 let is_applied = self.has(at, request.0);
                 // Otherwise a read at this server asks the leader.
-                let Server { role, published, .. } = &self.servers[at];
+                let Server {
+                    role, published, ..
+                } = &self.servers[at];
                 let asks = role.answered_at > *published && self.written(request.0);
                 assert!(is_applied || asks, "the client cannot read its write");
                 self.acknowledged.insert(request.0);
             }
-            Effect::Reply { request, result: Err(ClusterError::NoLeader) } => {
+            Effect::Reply {
+                request,
+                result: Err(ClusterError::NoLeader),
+            } => {
                 self.refused.insert(request.0);
             }
-            Effect::Reply { result: Err(error), .. } => {
+            Effect::Reply {
+                result: Err(error), ..
+            } => {
                 assert_eq!(error, ClusterError::LeadershipLost);
             }
             Effect::ReadReady { request, result } => {
@@ -315,16 +379,30 @@ impl Cluster {
             }
             Effect::Introduce(message) => self.servers[at].introduction = Some(message),
             Effect::Snapshot(order) => {
-                let SnapshotOrder { view, index, term, members } = order;
+                let SnapshotOrder {
+                    view,
+                    index,
+                    term,
+                    members,
+                } = order;
                 let records = records(&view);
                 let server = &mut self.servers[at];
                 let bytes = records.len() as u64;
-                server.snapshot = Some(Snapshot { index, term, members, records });
+                server.snapshot = Some(Snapshot {
+                    index,
+                    term,
+                    members,
+                    records,
+                });
                 server.inputs.push(Input::SnapshotSaved { index, bytes });
             }
             Effect::FetchSnapshot { .. } if self.has_endless_fetches => self.counts.fetched += 1,
             Effect::FetchSnapshot { from, index, .. } => {
-                let found = self.server(from).snapshot.clone().filter(|file| file.index == index);
+                let found = self
+                    .server(from)
+                    .snapshot
+                    .clone()
+                    .filter(|file| file.index == index);
                 let server = &mut self.servers[at];
                 let restored = found.as_ref().map(|found| Box::new(found.load()));
                 server.snapshot = found.or(server.snapshot.take());
@@ -344,11 +422,21 @@ impl Cluster {
     fn set_role(&mut self, at: usize, role: Role) {
         if role.is_leader {
             let leader = *self.leaders.entry(role.term).or_insert(self.servers[at].id);
-            assert_eq!(leader, self.servers[at].id, "two leaders in term {}", role.term);
+            assert_eq!(
+                leader, self.servers[at].id,
+                "two leaders in term {}",
+                role.term
+            );
         }
         let server = &mut self.servers[at];
-        let applied = server.replica.as_ref().map_or(0, |replica| replica.view().at().0);
-        assert!(!role.caught_up || applied >= server.published, "{at} went back");
+        let applied = server
+            .replica
+            .as_ref()
+            .map_or(0, |replica| replica.view().at().0);
+        assert!(
+            !role.caught_up || applied >= server.published,
+            "{at} went back"
+        );
         server.role = role;
     }
 
@@ -369,7 +457,9 @@ impl Cluster {
             ConfirmedRead::NoAnswer => panic!("the answers are short"),
             ConfirmedRead::Answer(answer) => {
                 let answer = codec::decode_answer(answer).expect("an answer");
-                let Body::Kv(KvBody::Rows(rows)) = answer.body else { panic!("no rows") };
+                let Body::Kv(KvBody::Rows(rows)) = answer.body else {
+                    panic!("no rows")
+                };
                 rows.iter().any(|row| row.key_owned() == key(number))
             }
         };
@@ -378,15 +468,23 @@ impl Cluster {
     }
 
     fn answer_query(&mut self, at: usize, query: RemoteQuery) {
-        let view = self.servers[at].replica.as_ref().expect("runs").view().clone();
+        let view = self.servers[at]
+            .replica
+            .as_ref()
+            .expect("runs")
+            .view()
+            .clone();
         let answer = requests::answer_query(&LocalServer::<RequestId>::new(view), query);
-        self.network.push((self.now + Duration::from_millis(1), answer));
+        self.network
+            .push((self.now + Duration::from_millis(1), answer));
     }
 
     /// Ends all faults, and checks that the servers agree and have every acknowledged write.
     pub fn heal_and_check(&mut self) {
         (self.lost, self.crashes) = (0, 0);
-        self.servers.iter_mut().for_each(|server| server.sync_ms = SYNC_MS);
+        self.servers
+            .iter_mut()
+            .for_each(|server| server.sync_ms = SYNC_MS);
         self.run(Duration::from_secs(20));
         self.is_writing = false;
         self.run(Duration::from_secs(2));
@@ -409,7 +507,9 @@ impl Cluster {
     /// True if any server has applied a write.
     fn written(&self, number: u64) -> bool {
         let runs = |at: &usize| self.servers[*at].replica.is_some();
-        (0..self.servers.len()).filter(runs).any(|at| self.has(at, number))
+        (0..self.servers.len())
+            .filter(runs)
+            .any(|at| self.has(at, number))
     }
 
     pub fn has(&self, at: usize, number: u64) -> bool {

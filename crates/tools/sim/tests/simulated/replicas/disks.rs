@@ -20,7 +20,11 @@ const ANSWERED_AFTER: Duration = Duration::from_secs(3);
 
 fn put(cluster: &mut Cluster) -> Command {
     cluster.next += 1;
-    let set = KvSet { key: key(cluster.next), value: b"1".to_vec().into(), flags: 0 };
+    let set = KvSet {
+        key: key(cluster.next),
+        value: b"1".to_vec().into(),
+        flags: 0,
+    };
     Command::Kv(KvCommand::Cas(set, tribune_state::Index(0)))
 }
 
@@ -45,7 +49,10 @@ fn writes_at_a_server_with_a_bad_disk_are_answered_with_the_outcome_of_the_leade
         }
         cluster.run(Duration::from_secs(3));
         let role = cluster.server(bad).role;
-        assert!(role.is_stuck() && role.disk == DiskHealth::Stalled, "{role:?}");
+        assert!(
+            role.is_stuck() && role.disk == DiskHealth::Stalled,
+            "{role:?}"
+        );
         let time = write(&mut cluster, bad);
         assert!(time < Duration::from_millis(600), "seed {seed}: {time:?}");
         // The disk has finished the batch.
@@ -99,10 +106,17 @@ fn assert_only_writes_wait(cluster: &mut Cluster) {
     assert_eq!(cluster.counts.hand_overs, []);
     assert_eq!(cluster.leaders.len(), 1);
     assert_eq!(cluster.counts.failed_reads, 0);
-    assert!(cluster.reads.len() < 20, "{} reads wait", cluster.reads.len());
+    assert!(
+        cluster.reads.len() < 20,
+        "{} reads wait",
+        cluster.reads.len()
+    );
     for server in 1..=3 {
         let renewal = Signal::SessionRenew(SessionId(uuid::Uuid::nil()));
-        assert_eq!(signal(cluster, server, renewal), Ok(SignalOutcome::NotFound));
+        assert_eq!(
+            signal(cluster, server, renewal),
+            Ok(SignalOutcome::NotFound)
+        );
     }
 }
 
@@ -121,7 +135,9 @@ fn a_leader_stays_while_all_disks_are_full() {
     slow_down(&mut cluster, 3, STALLED_MS);
     cluster.is_writing = false;
     for server in &mut cluster.servers {
-        server.inputs.push(Input::Log(LogEvent::AppendWaits(Obstacle::Full)));
+        server
+            .inputs
+            .push(Input::Log(LogEvent::AppendWaits(Obstacle::Full)));
     }
     assert_only_writes_wait(&mut cluster);
 }
@@ -143,7 +159,10 @@ fn an_idle_leader_whose_disk_alone_is_blocked_hands_over_at_once() {
     let mut cluster = settled_cluster();
     let blocked = cluster.leader();
     cluster.server(blocked).sync_ms = STALLED_MS;
-    cluster.server(blocked).inputs.push(Input::Log(LogEvent::AppendWaits(Obstacle::Full)));
+    cluster
+        .server(blocked)
+        .inputs
+        .push(Input::Log(LogEvent::AppendWaits(Obstacle::Full)));
     cluster.run(Duration::from_secs(1));
     assert_eq!(cluster.counts.hand_overs, [HandOver::FullDisk]);
     assert_ne!(cluster.leader(), blocked);

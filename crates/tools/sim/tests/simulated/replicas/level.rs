@@ -46,20 +46,44 @@ fn start(cluster: &mut Cluster, id: u64, level: Level) {
 /// A real connection begins with an introduction. This network sends them at random times.
 fn introduce(cluster: &mut Cluster, from: u64, to: u64) {
     cluster.run(Duration::from_millis(10));
-    let hello = cluster.server(from).introduction.clone().expect("introduced");
+    let hello = cluster
+        .server(from)
+        .introduction
+        .clone()
+        .expect("introduced");
     cluster.server(to).inputs.push(Input::Message(hello));
 }
 
 fn view(cluster: &mut Cluster) -> View {
     let leader = cluster.leader();
-    cluster.server(leader).replica.as_ref().expect("runs").view().clone()
+    cluster
+        .server(leader)
+        .replica
+        .as_ref()
+        .expect("runs")
+        .view()
+        .clone()
 }
 
 /// Sends a command with a token and a reason.
 fn command(cluster: &mut Cluster, server: u64, command: Command) -> Outcome {
-    let note = Some(Box::new(WriteNote { address: None, reason: "why".to_owned() }));
-    let write = Write { caller: TOKEN.into(), note, ..Write::default() };
-    let propose = |request| Input::Propose(Proposal { request, command, write, origin: None });
+    let note = Some(Box::new(WriteNote {
+        address: None,
+        reason: "why".to_owned(),
+    }));
+    let write = Write {
+        caller: TOKEN.into(),
+        note,
+        ..Write::default()
+    };
+    let propose = |request| {
+        Input::Propose(Proposal {
+            request,
+            command,
+            write,
+            origin: None,
+        })
+    };
     match ask(cluster, server, propose) {
         Answer::Write(Ok(outcome)) => outcome,
         answer => panic!("{answer:?}"),
@@ -67,8 +91,15 @@ fn command(cluster: &mut Cluster, server: u64, command: Command) -> Outcome {
 }
 
 fn write(cluster: &mut Cluster, server: u64) {
-    let set = KvSet { key: "key".into(), value: b"v".to_vec().into(), flags: 0 };
-    assert_eq!(command(cluster, server, Command::Kv(KvCommand::Set(set))), Outcome::Flag(true));
+    let set = KvSet {
+        key: "key".into(),
+        value: b"v".to_vec().into(),
+        flags: 0,
+    };
+    assert_eq!(
+        command(cluster, server, Command::Kv(KvCommand::Set(set))),
+        Outcome::Flag(true)
+    );
 }
 
 #[track_caller]
@@ -77,9 +108,15 @@ fn assert_recorded(cluster: &mut Cluster) {
     let versions = query::kv_versions(KeyOrPrefix::prefix("key"), Index(u64::MAX), 1, false);
     let answer = view.answer(&versions.query, &Rights::All);
     let versions = (versions.rows)(&answer.body).expect("versions");
-    let (_, by) = versions.first().and_then(|version| version.made.clone()).expect("a change");
+    let (_, by) = versions
+        .first()
+        .and_then(|version| version.made.clone())
+        .expect("a change");
     let accessor = view.acl().token(&TOKEN.into()).expect("a token").id.clone();
-    assert_eq!((by.author.to_string(), by.reason.as_str()), (accessor, "why"));
+    assert_eq!(
+        (by.author.to_string(), by.reason.as_str()),
+        (accessor, "why")
+    );
 }
 
 #[test]
@@ -99,7 +136,11 @@ fn the_first_requests_that_need_a_level_wait_for_the_leader() {
         assert_eq!(outcome, Ok(SignalOutcome::Traffic(Vec::new())));
 
         let mut cluster = new_cluster(through, &[LEVEL_MAX; 3]);
-        let outcome = command(&mut cluster, through, Command::Acl(AclCommand::RemoveExpired));
+        let outcome = command(
+            &mut cluster,
+            through,
+            Command::Acl(AclCommand::RemoveExpired),
+        );
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }
 }
@@ -146,7 +187,10 @@ fn an_upgraded_leader_stays_at_the_level_of_a_server_that_was_rolled_back() {
     introduce(&mut cluster, 2, 1);
     write(&mut cluster, 1);
     cluster.run(Duration::from_secs(1));
-    assert_eq!((cluster.leader(), view(&mut cluster).system().level), (1, LEVEL_RELAY));
+    assert_eq!(
+        (cluster.leader(), view(&mut cluster).system().level),
+        (1, LEVEL_RELAY)
+    );
 }
 
 #[test]
@@ -173,8 +217,14 @@ fn latencies_wait_for_the_last_upgrade_and_counts_do_not() {
     let mut cluster = new_cluster(1, &[LEVEL_MAX, LEVEL_MAX, LEVEL_LOCKS]);
     cluster.run(Duration::from_secs(3));
     for through in 1..=2 {
-        for new in [Signal::ReportCalls(Box::default()), Signal::Calls(PairSelection::Failing)] {
-            assert_eq!(signal(&mut cluster, through, new), Err(ClusterError::UnknownRequest));
+        for new in [
+            Signal::ReportCalls(Box::default()),
+            Signal::Calls(PairSelection::Failing),
+        ] {
+            assert_eq!(
+                signal(&mut cluster, through, new),
+                Err(ClusterError::UnknownRequest)
+            );
         }
         let outcome = signal(&mut cluster, through, Signal::Traffic);
         assert_eq!(outcome, Ok(SignalOutcome::Traffic(Vec::new())));
@@ -189,8 +239,15 @@ fn an_old_server_that_is_down_delays_no_answer() {
     let began = cluster.now;
     for through in [1, 2] {
         write(&mut cluster, through);
-        let outcome = command(&mut cluster, through, Command::Acl(AclCommand::RemoveExpired));
-        assert!(matches!(outcome, Outcome::Refused(Refusal::Level { .. })), "{outcome:?}");
+        let outcome = command(
+            &mut cluster,
+            through,
+            Command::Acl(AclCommand::RemoveExpired),
+        );
+        assert!(
+            matches!(outcome, Outcome::Refused(Refusal::Level { .. })),
+            "{outcome:?}"
+        );
     }
     assert!(cluster.now < began + Duration::from_secs(1));
 }

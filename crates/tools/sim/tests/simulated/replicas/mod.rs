@@ -24,7 +24,11 @@ fn three_servers_elect_a_leader_and_apply_the_same_writes() {
     let mut cluster = Cluster::new(1, 3, false);
     cluster.run(Duration::from_secs(10));
     assert_eq!(cluster.leaders.len(), 1, "one election is enough");
-    assert!(cluster.acknowledged.len() > 200, "{}", cluster.acknowledged.len());
+    assert!(
+        cluster.acknowledged.len() > 200,
+        "{}",
+        cluster.acknowledged.len()
+    );
     cluster.heal_and_check();
 }
 
@@ -39,7 +43,11 @@ fn no_acknowledged_write_is_lost_by_crashes_slow_disks_and_a_bad_network() {
             cluster.server(1 + seed % 3).sync_ms = 50 << (seed % 8);
             cluster.run(Duration::from_secs(60));
             cluster.heal_and_check();
-            assert!(cluster.acknowledged.len() > 100, "{}", cluster.acknowledged.len());
+            assert!(
+                cluster.acknowledged.len() > 100,
+                "{}",
+                cluster.acknowledged.len()
+            );
             cluster.counts.fetched
         });
         assert!(result.is_ok(), "seed {seed}");
@@ -57,13 +65,25 @@ fn servers_find_each_other_and_form_one_cluster() {
             (cluster.lost, cluster.crashes) = (seed % 3 * 100, seed % 4);
             cluster.run(Duration::from_secs(60));
             cluster.heal_and_check();
-            assert!(cluster.acknowledged.len() > 100, "{}", cluster.acknowledged.len());
-            let voters = cluster
-                .servers
-                .iter()
-                .map(|server| server.replica.as_ref().expect("runs").members().voters.len());
+            assert!(
+                cluster.acknowledged.len() > 100,
+                "{}",
+                cluster.acknowledged.len()
+            );
+            let voters = cluster.servers.iter().map(|server| {
+                server
+                    .replica
+                    .as_ref()
+                    .expect("runs")
+                    .members()
+                    .voters
+                    .len()
+            });
             let voters: Vec<usize> = voters.collect();
-            assert!(voters.iter().all(|count| *count == voters.len()), "{voters:?}");
+            assert!(
+                voters.iter().all(|count| *count == voters.len()),
+                "{voters:?}"
+            );
         });
         assert!(result.is_ok(), "seed {seed}");
     }
@@ -73,7 +93,11 @@ fn servers_find_each_other_and_form_one_cluster() {
 fn a_new_cluster_accepts_writes_within_two_seconds() {
     let mut cluster = Cluster::new(1, 3, true);
     cluster.run(Duration::from_secs(2));
-    assert!(cluster.acknowledged.len() > 10, "{}", cluster.acknowledged.len());
+    assert!(
+        cluster.acknowledged.len() > 10,
+        "{}",
+        cluster.acknowledged.len()
+    );
     let knows_leader = |server: &Server| server.role.leader != 0 && server.role.caught_up;
     assert!(cluster.servers.iter().all(knows_leader));
 }
@@ -85,7 +109,10 @@ fn a_server_that_failed_while_it_began_a_cluster_joins_that_of_the_others() {
         let mut cluster = Cluster::new(1, 5, true);
         cluster.is_writing = false;
         let has_begun = |server: &&Server| {
-            server.replica.as_ref().is_some_and(|replica| !replica.members().learners.is_empty())
+            server
+                .replica
+                .as_ref()
+                .is_some_and(|replica| !replica.members().learners.is_empty())
         };
         let first = loop {
             cluster.run(Duration::from_millis(10));
@@ -101,7 +128,10 @@ fn a_server_that_failed_while_it_began_a_cluster_joins_that_of_the_others() {
         }
         cluster.is_writing = true;
         cluster.run(Duration::from_secs(8));
-        assert!(!cluster.acknowledged.is_empty(), "the others have formed a cluster");
+        assert!(
+            !cluster.acknowledged.is_empty(),
+            "the others have formed a cluster"
+        );
 
         cluster.heal_and_check();
 
@@ -153,7 +183,10 @@ fn a_server_that_lost_its_data_is_replaced() {
             let voters: BTreeSet<u64> = replica.members().voters.iter().copied().collect();
             let expected: BTreeSet<u64> = cluster.servers.iter().map(|server| server.id).collect();
             assert_eq!(voters, expected, "seed {seed}");
-            assert!(replica.view().servers().map(|row| row.raft_id).eq(expected), "seed {seed}");
+            assert!(
+                replica.view().servers().map(|row| row.raft_id).eq(expected),
+                "seed {seed}"
+            );
         }
     }
 }
@@ -179,7 +212,12 @@ fn new_voters_need_no_earlier_one_after_a_restart() {
         // It has begun the cluster alone.
         cluster.server(1).paused_until = cluster.now + Duration::from_secs(1_000);
         cluster.run(Duration::from_secs(10));
-        assert!(cluster.servers[1..].iter().any(|server| server.role.is_leader), "seed {seed}");
+        assert!(
+            cluster.servers[1..]
+                .iter()
+                .any(|server| server.role.is_leader),
+            "seed {seed}"
+        );
     }
 }
 
@@ -191,7 +229,13 @@ fn a_server_that_is_gone_is_removed_only_if_it_has_a_replacement() {
         cluster.run(Duration::from_secs(20));
         cluster.server(servers).paused_until = cluster.now + Duration::from_secs(1_000);
         cluster.run(Duration::from_secs(90));
-        let members = cluster.server(1).replica.as_ref().expect("runs").members().clone();
+        let members = cluster
+            .server(1)
+            .replica
+            .as_ref()
+            .expect("runs")
+            .members()
+            .clone();
         assert_eq!(members.voters.len(), voters, "{members:?}");
     }
 }
@@ -203,11 +247,24 @@ fn a_leader_without_disk_space_lets_another_server_lead() {
     // An append would report space again.
     cluster.is_writing = false;
     cluster.run(Duration::from_secs(1));
-    let leader = cluster.servers.iter().position(|server| server.role.is_leader).expect("leads");
-    cluster.servers[leader].inputs.push(Input::Log(LogEvent::Space { is_low: true }));
+    let leader = cluster
+        .servers
+        .iter()
+        .position(|server| server.role.is_leader)
+        .expect("leads");
+    cluster.servers[leader]
+        .inputs
+        .push(Input::Log(LogEvent::Space { is_low: true }));
     cluster.run(Duration::from_secs(1));
-    let leaders: Vec<bool> = cluster.servers.iter().map(|server| server.role.is_leader).collect();
-    assert!(!leaders[leader] && leaders.contains(&true), "{leader}: {leaders:?}");
+    let leaders: Vec<bool> = cluster
+        .servers
+        .iter()
+        .map(|server| server.role.is_leader)
+        .collect();
+    assert!(
+        !leaders[leader] && leaders.contains(&true),
+        "{leader}: {leaders:?}"
+    );
     assert_eq!(cluster.counts.hand_overs, [HandOver::FullDisk]);
 }
 
@@ -218,7 +275,11 @@ fn a_follower_with_a_damaged_state_stops() {
     cluster.run(Duration::from_secs(5));
     cluster.is_writing = false;
     cluster.run(Duration::from_secs(1));
-    let leader = cluster.servers.iter().position(|server| server.role.is_leader).expect("leads");
+    let leader = cluster
+        .servers
+        .iter()
+        .position(|server| server.role.is_leader)
+        .expect("leads");
     let (damaged, now) = ((leader + 1) % 3, cluster.now);
     let next = cluster.next + 1;
     // Reads of the test look for the newest one.
@@ -227,13 +288,23 @@ fn a_follower_with_a_damaged_state_stops() {
     let server = &mut cluster.servers[damaged];
     let mut snapshot = Snapshot::of(&server.replica.take().expect("runs"), server.role.term);
     // The row of one key becomes that of the key that the cluster creates next.
-    let (from, to) = (earlier.to_string().into_bytes(), next.to_string().into_bytes());
-    let at = snapshot.records.windows(from.len()).position(|part| part == from).expect("a row");
+    let (from, to) = (
+        earlier.to_string().into_bytes(),
+        next.to_string().into_bytes(),
+    );
+    let at = snapshot
+        .records
+        .windows(from.len())
+        .position(|part| part == from)
+        .expect("a row");
     snapshot.records[at..at + from.len()].copy_from_slice(&to);
     (server.snapshot, server.writing) = (Some(snapshot), None);
     server.start(now, 3, false, 1);
     cluster.run(Duration::from_secs(1));
-    assert!(cluster.has(damaged, next) && !cluster.has(damaged, earlier), "it is damaged");
+    assert!(
+        cluster.has(damaged, next) && !cluster.has(damaged, earlier),
+        "it is damaged"
+    );
     cluster.next = next - 1;
     cluster.write(leader);
     // The states are compared every ten seconds.
@@ -247,7 +318,12 @@ fn a_server_that_has_just_started_does_not_break_a_lease_by_its_vote() {
         let mut cluster = Cluster::new(seed, 3, false);
         cluster.run(Duration::from_secs(4));
         let leads = |server: &Server| server.role.is_leader;
-        let leader = cluster.servers.iter().find(|server| leads(server)).expect("a leader").id;
+        let leader = cluster
+            .servers
+            .iter()
+            .find(|server| leads(server))
+            .expect("a leader")
+            .id;
         let (one, other) = (1 + leader % 3, 1 + (leader + 1) % 3);
         // Without writes, the leader learns late of another one.
         cluster.is_writing = false;
@@ -268,12 +344,19 @@ fn a_server_that_has_just_started_does_not_break_a_lease_by_its_vote() {
 fn followers_with_slow_disks_answer_heartbeats_and_keep_their_leader() {
     let mut cluster = Cluster::new(3, 3, false);
     cluster.run(Duration::from_secs(5));
-    for server in cluster.servers.iter_mut().filter(|server| !server.role.is_leader) {
+    for server in cluster
+        .servers
+        .iter_mut()
+        .filter(|server| !server.role.is_leader)
+    {
         server.sync_ms = 8_000;
     }
     cluster.run(Duration::from_secs(30));
     let is_led = cluster.servers.iter().any(|server| server.role.is_leader);
-    assert!(is_led && cluster.leaders.len() == 1, "an election because of a slow disk");
+    assert!(
+        is_led && cluster.leaders.len() == 1,
+        "an election because of a slow disk"
+    );
     cluster.heal_and_check();
 }
 
@@ -283,13 +366,20 @@ fn a_leader_is_elected_although_a_needed_voter_has_a_slow_disk() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed, 3, false);
         cluster.run(Duration::from_secs(5));
-        let leader =
-            cluster.servers.iter().find(|server| server.role.is_leader).expect("a leader").id;
+        let leader = cluster
+            .servers
+            .iter()
+            .find(|server| server.role.is_leader)
+            .expect("a leader")
+            .id;
         cluster.server(1 + leader % 3).sync_ms = 2_000;
         cluster.server(leader).paused_until = cluster.now + Duration::from_secs(1_000);
         let before = cluster.next;
         cluster.run(Duration::from_secs(15));
-        assert!(cluster.acknowledged.last() > Some(&before), "seed {seed}: no leader");
+        assert!(
+            cluster.acknowledged.last() > Some(&before),
+            "seed {seed}: no leader"
+        );
     }
 }
 
@@ -299,12 +389,20 @@ fn the_writes_of_a_lost_leader_s_clients_go_on_soon() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed, 3, false);
         cluster.run(Duration::from_millis(3_000 + seed * 7));
-        let leader =
-            cluster.servers.iter().find(|server| server.role.is_leader).expect("a leader").id;
+        let leader = cluster
+            .servers
+            .iter()
+            .find(|server| server.role.is_leader)
+            .expect("a leader")
+            .id;
         let lost = cluster.now;
         cluster.server(leader).paused_until = lost + Duration::from_secs(1_000);
         let before = cluster.next;
-        while cluster.acknowledged.last().is_none_or(|newest| *newest <= before) {
+        while cluster
+            .acknowledged
+            .last()
+            .is_none_or(|newest| *newest <= before)
+        {
             cluster.run(Duration::from_millis(10));
         }
         times.push(cluster.now - lost);
@@ -318,7 +416,12 @@ fn the_writes_of_a_lost_leader_s_clients_go_on_soon() {
 fn a_leader_that_is_cut_off_reports_when_it_last_heard_a_majority() {
     let mut cluster = Cluster::new(1, 3, false);
     cluster.run(Duration::from_secs(20));
-    let leader = cluster.servers.iter().find(|server| server.role.is_leader).expect("a leader").id;
+    let leader = cluster
+        .servers
+        .iter()
+        .find(|server| server.role.is_leader)
+        .expect("a leader")
+        .id;
     let (cut, others) = (cluster.now, (1..=3).filter(|id| *id != leader).collect());
     cluster.partition = Some((leader, others, cut + Duration::from_secs(60)));
     cluster.run(Duration::from_secs(10));
@@ -332,14 +435,25 @@ fn a_leader_that_is_cut_off_reports_when_it_last_heard_a_majority() {
 fn a_follower_that_is_far_behind_gets_answers_from_the_leader() {
     let mut cluster = Cluster::new(3, 3, false);
     cluster.run(Duration::from_secs(5));
-    assert_eq!(cluster.counts.answered, 0, "a follower that keeps up answers itself");
-    let slow = cluster.servers.iter().position(|server| !server.role.is_leader).expect("follows");
+    assert_eq!(
+        cluster.counts.answered, 0,
+        "a follower that keeps up answers itself"
+    );
+    let slow = cluster
+        .servers
+        .iter()
+        .position(|server| !server.role.is_leader)
+        .expect("follows");
     cluster.servers[slow].sync_ms = 20_000;
     cluster.run(Duration::from_secs(10));
     let before = cluster.counts.answered;
     assert!(before > 40, "{before}");
     // Each read has its answer, except the newest ones.
-    assert!(cluster.reads.len() < 20, "{} reads wait", cluster.reads.len());
+    assert!(
+        cluster.reads.len() < 20,
+        "{} reads wait",
+        cluster.reads.len()
+    );
     cluster.heal_and_check();
 }
 
@@ -362,14 +476,20 @@ fn entries_that_a_new_leader_replaces_do_not_reach_the_disk() {
             entries: (0..).zip(terms).map(entry).collect(),
             ..RaftMessage::default()
         };
-        let message =
-            ServerMessage { from: term, process: 0, to: 1, body: MessageBody::Raft(raft) };
+        let message = ServerMessage {
+            from: term,
+            process: 0,
+            to: 1,
+            body: MessageBody::Raft(raft),
+        };
         batches(follower.step(Duration::ZERO, 1, [Input::Message(message)]))
     };
     assert_eq!(append(2, 1, &[2, 2]), [vec![(1, 2), (2, 2)]]);
     assert!(append(2, 3, &[2, 2, 2]).is_empty(), "the disk is busy");
     assert!(append(3, 4, &[3]).is_empty());
-    let durable = Input::Log(LogEvent::Appended { is_space_low: false });
+    let durable = Input::Log(LogEvent::Appended {
+        is_space_low: false,
+    });
     let next = batches(follower.step(Duration::ZERO, 1, [durable]));
     assert_eq!(next, [vec![(3, 2), (4, 3)]]);
 }
@@ -380,5 +500,12 @@ fn batches(effects: Vec<Effect>) -> Vec<Vec<(u64, u64)>> {
         Effect::Append(batch) => Some(batch.entries),
         _ => None,
     });
-    batches.map(|entries| entries.iter().map(|entry| (entry.index, entry.term)).collect()).collect()
+    batches
+        .map(|entries| {
+            entries
+                .iter()
+                .map(|entry| (entry.index, entry.term))
+                .collect()
+        })
+        .collect()
 }

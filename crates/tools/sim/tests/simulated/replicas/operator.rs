@@ -18,9 +18,16 @@ pub fn command(
     command: Command,
 ) -> Result<Outcome, ClusterError> {
     let propose = |request| {
-        Input::Propose(Proposal { request, command, write: Source::Http.into(), origin: None })
+        Input::Propose(Proposal {
+            request,
+            command,
+            write: Source::Http.into(),
+            origin: None,
+        })
     };
-    let Answer::Write(result) = ask(cluster, server, propose) else { panic!("not a write") };
+    let Answer::Write(result) = ask(cluster, server, propose) else {
+        panic!("not a write")
+    };
     result
 }
 
@@ -31,7 +38,9 @@ pub fn signal(
     signal: Signal,
 ) -> Result<SignalOutcome, ClusterError> {
     let send = |request| Input::Signal { request, signal };
-    let Answer::Signal(result) = ask(cluster, server, send) else { panic!("not a signal") };
+    let Answer::Signal(result) = ask(cluster, server, send) else {
+        panic!("not a signal")
+    };
     result
 }
 
@@ -52,15 +61,28 @@ fn leave(
     raft_id: u64,
     reason: LeaveReason,
 ) -> Result<Outcome, ClusterError> {
-    command(cluster, server, Command::System(SystemCommand::Leave { raft_id, reason }))
+    command(
+        cluster,
+        server,
+        Command::System(SystemCommand::Leave { raft_id, reason }),
+    )
 }
 
 /// The servers that the leader lists, and those that have left.
 fn listed(cluster: &mut Cluster) -> (Vec<u64>, Vec<u64>) {
     let leader = cluster.leader();
-    let view = cluster.server(leader).replica.as_ref().expect("runs").view().clone();
+    let view = cluster
+        .server(leader)
+        .replica
+        .as_ref()
+        .expect("runs")
+        .view()
+        .clone();
     let left = view.left_servers().map(|left| left.server.raft_id);
-    (view.servers().map(|row| row.raft_id).collect(), left.collect())
+    (
+        view.servers().map(|row| row.raft_id).collect(),
+        left.collect(),
+    )
 }
 
 fn transfer(cluster: &mut Cluster, server: u64, to: Option<u64>) -> SignalOutcome {
@@ -82,9 +104,16 @@ fn leadership_moves_when_any_server_is_asked() {
             assert_eq!(transfer(&mut cluster, asked, to), SignalOutcome::Done);
             cluster.run(Duration::from_secs(1));
             let after = cluster.leader();
-            assert!(before != after && to.is_none_or(|to| to == after), "{before} {after}");
+            assert!(
+                before != after && to.is_none_or(|to| to == after),
+                "{before} {after}"
+            );
         }
-        assert_eq!(cluster.leaders.len() as u64, servers + 1, "one election for each transfer");
+        assert_eq!(
+            cluster.leaders.len() as u64,
+            servers + 1,
+            "one election for each transfer"
+        );
         cluster.heal_and_check();
     }
 }
@@ -98,8 +127,15 @@ fn a_new_leader_with_a_slower_disk_answers_the_requests_that_came_early() {
         let to = 1 + before % 3;
         cluster.server(to).sync_ms = 100;
         let began = cluster.now;
-        assert_eq!(transfer(&mut cluster, before, Some(to)), SignalOutcome::Done);
-        assert!(cluster.now - began < Duration::from_secs(1), "{:?}", cluster.now - began);
+        assert_eq!(
+            transfer(&mut cluster, before, Some(to)),
+            SignalOutcome::Done
+        );
+        assert!(
+            cluster.now - began < Duration::from_secs(1),
+            "{:?}",
+            cluster.now - began
+        );
         cluster.server(to).sync_ms = SYNC_MS;
         cluster.run(Duration::from_secs(1));
     }
@@ -112,7 +148,10 @@ fn leadership_does_not_move_to_a_server_that_is_gone() {
     let gone = 1 + before % 3;
     pause(&mut cluster, gone);
     cluster.run(Duration::from_secs(5));
-    assert_eq!(transfer(&mut cluster, before, Some(gone)), SignalOutcome::NotFound);
+    assert_eq!(
+        transfer(&mut cluster, before, Some(gone)),
+        SignalOutcome::NotFound
+    );
     assert_eq!(cluster.leader(), before);
 }
 
@@ -124,20 +163,32 @@ fn after_a_transfer_that_failed_a_server_leads_with_a_lease() {
     let (leader, to) = (cluster.leader(), Some(gone));
     let term = cluster.server(leader).role.term;
     pause(&mut cluster, gone);
-    let outcome = signal(&mut cluster, leader, Signal::TransferLeadership { term, to });
+    let outcome = signal(
+        &mut cluster,
+        leader,
+        Signal::TransferLeadership { term, to },
+    );
     assert_ne!(outcome, Ok(SignalOutcome::Done));
     cluster.run(Duration::from_secs(3));
     assert_eq!(cluster.counts.hand_overs, [HandOver::Requested]);
     let (leader, now) = (cluster.leader(), cluster.now);
     let leader = cluster.server(leader);
-    assert!(leader.role.lease_until > now - leader.started, "{:?}", leader.role);
+    assert!(
+        leader.role.lease_until > now - leader.started,
+        "{:?}",
+        leader.role
+    );
 }
 
 /// The reason of a server that leaves because it stops.
 fn stopped(cluster: &mut Cluster, id: u64) -> LeaveReason {
     let hello = cluster.server(id).introduction.clone().expect("introduced");
-    let tribune_replica::MessageBody::Hello(hello) = hello.body else { panic!("a Hello") };
-    LeaveReason::Stopped { process: hello.process }
+    let tribune_replica::MessageBody::Hello(hello) = hello.body else {
+        panic!("a Hello")
+    };
+    LeaveReason::Stopped {
+        process: hello.process,
+    }
 }
 
 #[test]
@@ -146,14 +197,20 @@ fn a_server_that_could_not_leave_before_its_next_start_stays() {
     let leader = cluster.leader();
     let left = 1 + leader % 3;
     let reason = stopped(&mut cluster, left);
-    assert_eq!(leave(&mut cluster, leader, left, reason), Ok(Outcome::Flag(true)));
+    assert_eq!(
+        leave(&mut cluster, leader, left, reason),
+        Ok(Outcome::Flag(true))
+    );
     // The leader ends as soon as it has answered, before its next tick removes the server.
     cluster.server(left).replica = None;
     cluster.server(leader).replica = None;
     cluster.run(Duration::from_secs(3));
     for _ in 0..100 {
         cluster.run(Duration::from_millis(100));
-        assert!(members(&mut cluster).voters.contains(&left), "it was removed");
+        assert!(
+            members(&mut cluster).voters.contains(&left),
+            "it was removed"
+        );
     }
     assert!(listed(&mut cluster).1.is_empty());
 }
@@ -166,9 +223,16 @@ fn a_server_that_leaves_is_removed_and_returns_after_its_next_start() {
         let mut cluster = cluster(servers);
         for is_leader in [false, true] {
             let leader = cluster.leader();
-            let left = if is_leader { leader } else { 1 + leader % servers };
+            let left = if is_leader {
+                leader
+            } else {
+                1 + leader % servers
+            };
             let reason = stopped(&mut cluster, left);
-            assert_eq!(leave(&mut cluster, left, left, reason), Ok(Outcome::Flag(true)));
+            assert_eq!(
+                leave(&mut cluster, left, left, reason),
+                Ok(Outcome::Flag(true))
+            );
             let end = cluster.now + Duration::from_secs(3);
             while cluster.server(left).role.is_member {
                 assert!(cluster.now < end, "it is still a member");
@@ -194,10 +258,16 @@ fn only_a_server_that_is_gone_can_be_forced_to_leave() {
         let mut cluster = cluster(3);
         let leader = cluster.leader();
         let (gone, other) = (1 + leader % 3, 1 + (leader + 1) % 3);
-        assert_eq!(leave(&mut cluster, other, gone, reason), Ok(Outcome::Flag(false)));
+        assert_eq!(
+            leave(&mut cluster, other, gone, reason),
+            Ok(Outcome::Flag(false))
+        );
         pause(&mut cluster, gone);
         cluster.run(Duration::from_secs(5));
-        assert_eq!(leave(&mut cluster, other, gone, reason), Ok(Outcome::Flag(true)));
+        assert_eq!(
+            leave(&mut cluster, other, gone, reason),
+            Ok(Outcome::Flag(true))
+        );
         cluster.run(Duration::from_secs(1));
         assert_eq!(members(&mut cluster).voters.len(), 2);
         let (servers, left) = listed(&mut cluster);
@@ -229,7 +299,10 @@ fn a_server_that_an_operator_removed_disturbs_nobody_and_needs_new_data() {
         cluster.server(removed).replica = None;
         cluster.counts.removed.clear();
         cluster.run(Duration::from_secs(10));
-        assert!(cluster.counts.removed.contains(&removed), "it knows that again");
+        assert!(
+            cluster.counts.removed.contains(&removed),
+            "it knows that again"
+        );
     }
     assert_eq!(cluster.leaders.len(), elections, "it disturbs the others");
     // Now each of the others is needed.
@@ -238,7 +311,10 @@ fn a_server_that_an_operator_removed_disturbs_nobody_and_needs_new_data() {
     cluster.run(Duration::from_secs(5));
     let last = cluster.leader();
     let answer = leave(&mut cluster, last, last, LeaveReason::Removed);
-    let refused = Refusal::TooFewServers { running: 0, voters: 0 };
+    let refused = Refusal::TooFewServers {
+        running: 0,
+        voters: 0,
+    };
     assert_eq!(answer, Ok(Outcome::Refused(refused)));
     // With an empty data directory, it gets another Raft id.
     *cluster.server(removed) = Server::new(9, removed);

@@ -77,11 +77,19 @@ impl Server {
             level: self.level,
             boot_count: now.as_secs(),
         };
-        let hello =
-            Hello { server, datacenter: "dc1".to_owned(), bootstrap_expect: 3, ..Hello::default() };
+        let hello = Hello {
+            server,
+            datacenter: "dc1".to_owned(),
+            bootstrap_expect: 3,
+            ..Hello::default()
+        };
         let config = ReplicaConfig {
             id: self.id,
-            voters: if finds_others { Vec::new() } else { (1..=servers).collect() },
+            voters: if finds_others {
+                Vec::new()
+            } else {
+                (1..=servers).collect()
+            },
             hello: finds_others.then_some(hello),
             first: finds_others.then(|| (uuid::Uuid::from_u128(u128::from(self.id)), first_root())),
             snapshot_entries: u64::MAX,
@@ -96,13 +104,20 @@ impl Server {
             // As after a crash between a fetched snapshot and the reset of the log.
             let leads_to_it =
                 |entry: &LogEntry| (entry.index, entry.term) == (snapshot.index, snapshot.term);
-            let continues = self.log.first().is_some_and(|first| first.index > snapshot.index);
+            let continues = self
+                .log
+                .first()
+                .is_some_and(|first| first.index > snapshot.index);
             if !continues && !self.log.iter().any(leads_to_it) {
                 self.log.clear();
                 self.hard_state.commit = self.hard_state.commit.max(snapshot.index);
             }
         }
-        let restored = self.snapshot.as_ref().map(Snapshot::load).unwrap_or_default();
+        let restored = self
+            .snapshot
+            .as_ref()
+            .map(Snapshot::load)
+            .unwrap_or_default();
         let at = restored.store.at().0;
         let (hard_state, log) = (self.hard_state, self.log.iter());
         let log = log.filter(|entry| entry.index > at).cloned().collect();
@@ -115,15 +130,31 @@ impl Server {
     /// entries.
     pub fn persist(&mut self, batch: Batch) {
         if let Some(through) = batch.reset {
-            assert!(self.snapshot.as_ref().is_some_and(|snapshot| snapshot.index == through));
-            assert!(self.hard_state.commit <= through, "a committed entry is dropped");
+            assert!(
+                self.snapshot
+                    .as_ref()
+                    .is_some_and(|snapshot| snapshot.index == through)
+            );
+            assert!(
+                self.hard_state.commit <= through,
+                "a committed entry is dropped"
+            );
             self.log.clear();
         }
         if let Some(first) = batch.entries.first() {
             let last = self.log.last().map(|entry| entry.index);
-            let last = last.or(self.snapshot.as_ref().map(|snapshot| snapshot.index)).unwrap_or(0);
-            assert!(first.index <= last + 1, "a gap after {last}: {}", first.index);
-            assert!(first.index > self.hard_state.commit, "a committed entry is replaced");
+            let last = last
+                .or(self.snapshot.as_ref().map(|snapshot| snapshot.index))
+                .unwrap_or(0);
+            assert!(
+                first.index <= last + 1,
+                "a gap after {last}: {}",
+                first.index
+            );
+            assert!(
+                first.index > self.hard_state.commit,
+                "a committed entry is replaced"
+            );
             let has_gap = |pair: &[LogEntry]| pair[0].index + 1 != pair[1].index;
             assert!(!batch.entries.windows(2).any(has_gap), "a batch with a gap");
             let kept = self.log.partition_point(|entry| entry.index < first.index);

@@ -16,7 +16,12 @@ impl Snapshot {
     pub fn of(replica: &Replica, term: u64) -> Snapshot {
         let (view, members) = (replica.view(), replica.members().clone());
         let index = view.at().0;
-        Snapshot { index, term, members, records: records(view) }
+        Snapshot {
+            index,
+            term,
+            members,
+            records: records(view),
+        }
     }
 
     pub fn load(&self) -> RestoredState {
@@ -26,7 +31,13 @@ impl Snapshot {
         let store = restore.finish().expect("a complete snapshot");
         let snapshot_bytes = self.records.len() as u64;
         let format = DataFormat::Two;
-        RestoredState { store, term, members, snapshot_bytes, format }
+        RestoredState {
+            store,
+            term,
+            members,
+            snapshot_bytes,
+            format,
+        }
     }
 }
 

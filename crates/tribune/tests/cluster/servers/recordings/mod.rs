@@ -31,7 +31,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     // server answers so.
     ("rpc error making call: ", ""),
     // A request waits for the next leader, and the error says that there is none, and why.
-    ("rpc error getting client: .*: connection refused", "No cluster leader<value>"),
+    (
+        "rpc error getting client: .*: connection refused",
+        "No cluster leader<value>",
+    ),
     // The tag `build` also has the commit and the name of the program.
     (r"1\.23\.0:", "1.23.0<value>tribune"),
 ];
@@ -43,7 +46,10 @@ fn client_agents_and_leaders_fail_as_recorded() {
 }
 
 #[test]
-#[cfg_attr(tribune_portable, ignore = "needs loopback addresses besides 127.0.0.1")]
+#[cfg_attr(
+    tribune_portable,
+    ignore = "needs loopback addresses besides 127.0.0.1"
+)]
 fn servers_leave_as_recorded() {
     Player::start(1, 5, 0, LONG_TIMEOUTS).play(include_str!("leave.txt"));
 }
@@ -89,15 +95,22 @@ impl Player {
             (name, place(client, servers + at))
         };
         let client_commands = (1..=clients).map(client);
-        let named = (1..).map(|at| format!("s{at}")).zip(server_commands.iter().cloned());
+        let named = (1..)
+            .map(|at| format!("s{at}"))
+            .zip(server_commands.iter().cloned());
         let commands: BTreeMap<String, AgentCommand> = named.chain(client_commands).collect();
-        let spawned = commands.iter().map(|(name, command)| (name.clone(), command.spawn()));
+        let spawned = commands
+            .iter()
+            .map(|(name, command)| (name.clone(), command.spawn()));
         let spawned = spawned.map(|(name, agent)| (name, agent.expect("the agent starts")));
         let mut running: BTreeMap<String, Agent> = spawned.collect();
         for agent in running.values_mut() {
             agent.wait_until_ready().expect("ready");
             let all_alive = wait_until_equal("the living members", &commands.len(), || {
-                Ok(agent.get("/v1/agent/members")?.matches("\"Status\":1").count())
+                Ok(agent
+                    .get("/v1/agent/members")?
+                    .matches("\"Status\":1")
+                    .count())
             });
             all_alive.expect("in time");
         }
@@ -109,7 +122,14 @@ impl Player {
         // With this name, the commands print what Consul prints.
         std::os::unix::fs::symlink(program_path(), data.path().join("consul")).expect("a link");
         let (roles, bindings) = (BTreeMap::new(), Bindings::default());
-        Player { commands, running, roles, subnet, bindings, data }
+        Player {
+            commands,
+            running,
+            roles,
+            subnet,
+            bindings,
+            data,
+        }
     }
 
     fn play(&mut self, recording: &str) {
@@ -118,7 +138,9 @@ impl Player {
             if let Some(roles) = block.strip_prefix("@roles ") {
                 self.assign(roles);
             }
-            let Some(found) = step.captures(block) else { continue };
+            let Some(found) = step.captures(block) else {
+                continue;
+            };
             let named = |text: &str| self.with_own_names(text);
             match (&found[1], named(&found[2])) {
                 ("kill", agent) => self.running.remove(&agent).expect("it runs").process.kill(),
@@ -141,9 +163,16 @@ impl Player {
     fn exchange(&mut self, agent: &str, transcript: &str) {
         let command = &self.commands[agent];
         let (http, dns, folder) = (command.http(), command.dns(), self.data.path().to_owned());
-        let client = Client { http, dns, program: self.data.path().join("consul"), folder };
+        let client = Client {
+            http,
+            dns,
+            program: self.data.path().join("consul"),
+            folder,
+        };
         let transcript = Transcript::parse(agent, transcript).expect("a transcript");
-        let [exchange] = &transcript.exchanges[..] else { panic!("one exchange") };
+        let [exchange] = &transcript.exchanges[..] else {
+            panic!("one exchange")
+        };
         let title = format!("{agent} {}", exchange.request.title());
         let (request, _) = exchange.request.filled(&self.bindings);
         let mut look = || {
@@ -156,7 +185,11 @@ impl Player {
             Ok(())
         };
         let is_write = matches!(&request, Request::Http { method, .. } if method != "GET");
-        let result = if is_write { look() } else { wait_until(&title, look).map(drop) };
+        let result = if is_write {
+            look()
+        } else {
+            wait_until(&title, look).map(drop)
+        };
         result.expect(&title);
     }
 
@@ -165,7 +198,10 @@ impl Player {
         let text = text.replace("127.0.0.", &self.subnet);
         let role = Regex::new(r"<([LFG])>|\b([LFG])\b").expect("an expression");
         let actual_address = |found: &Captures<'_>| match found.get(1) {
-            Some(role) => self.commands[&self.roles[role.as_str()]].http().ip().to_string(),
+            Some(role) => self.commands[&self.roles[role.as_str()]]
+                .http()
+                .ip()
+                .to_string(),
             None => self.roles[&found[2]].clone(),
         };
         role.replace_all(&text, actual_address).into_owned()
@@ -173,7 +209,10 @@ impl Player {
 
     /// Gives servers their roles: `L=s2 F=s1`. Waits until `L` leads.
     fn assign(&mut self, roles: &str) {
-        let role = |role: &str| role.split_once('=').map(|(a, b)| (a.to_owned(), b.to_owned()));
+        let role = |role: &str| {
+            role.split_once('=')
+                .map(|(a, b)| (a.to_owned(), b.to_owned()))
+        };
         self.roles = roles.split_whitespace().filter_map(role).collect();
         wait_until("L leads", || self.transfer_leadership()).expect(roles);
     }
@@ -185,7 +224,10 @@ impl Player {
         let address = format!("\"{}\"", self.commands[next].rpc());
         if agent.get("/v1/status/leader")? != address {
             let itself = agent.get("/v1/agent/self")?;
-            let id = itself.split("\"NodeID\":\"").nth(1).and_then(|rest| rest.split('"').next());
+            let id = itself
+                .split("\"NodeID\":\"")
+                .nth(1)
+                .and_then(|rest| rest.split('"').next());
             let id = id.context("the agent has no id")?;
             agent.put(&format!("/v1/operator/raft/transfer-leader?id={id}"), "")?;
         }
@@ -198,12 +240,17 @@ impl Player {
 fn expected(recorded: &str) -> String {
     let mut text = String::from("! sorted\n");
     for line in recorded.lines().filter(|line| !line.starts_with('-')) {
-        let line = line.strip_prefix('+').map_or(line.to_owned(), |rest| format!("<{rest}"));
+        let line = line
+            .strip_prefix('+')
+            .map_or(line.to_owned(), |rest| format!("<{rest}"));
         text.push_str(&line);
         text.push('\n');
     }
     for (recorded, ours) in DIFFERENCES {
-        text = Regex::new(recorded).expect("an expression").replace_all(&text, *ours).into_owned();
+        text = Regex::new(recorded)
+            .expect("an expression")
+            .replace_all(&text, *ours)
+            .into_owned();
     }
     text
 }
